@@ -2,6 +2,8 @@
 
 use futures::executor::block_on;
 use serde_json::{Value, json};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, ClusterSpec, Network, NetworkSpec, Service, ServiceSpec, Task};
 use swarm_orchestrator::compute_plan;
 use swarm_raft_store::{Store, StoreError};
@@ -10,7 +12,7 @@ use crate::case::{Case, CaseResult};
 use crate::spec::{annotations_named, minimal_spec, parse_port};
 
 /// Arbitrary timestamp.
-const NOW: i64 = 1_000_000_000;
+const NOW: UnixTime = UnixTime::from_nanos(1_000_000_000);
 /// Number of orchestration passes needed to complete allocation.
 const ALLOCATION_PASSES: usize = 5;
 const NEW_SERVICE_ID: &str = "new";
@@ -41,15 +43,18 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
     add_service(&store, NEW_SERVICE_ID, spec)?;
 
     let view = store.view();
-    let ports =
-        view.get::<Service>(NEW_SERVICE_ID)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+    let ports = view
+        .get::<Service>(Id::new(NEW_SERVICE_ID))?
+        .endpoint
+        .as_ref()
+        .map_or(&[][..], |e| &e.ports);
     if !ports.is_empty() {
         let published: Vec<u32> = ports.iter().map(|port| port.published).collect();
         return Some(CaseResult::Value(json!({"ok": true, "published": published})));
     }
 
     let reason = view
-        .tasks_by_service(NEW_SERVICE_ID)
+        .tasks_by_service(Id::new(NEW_SERVICE_ID))
         .find_map(status_message)
         .unwrap_or("no port was allocated");
     Some(CaseResult::rejected(reason))

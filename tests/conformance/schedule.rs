@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     GenericResource, Node, NodeState, Placement, PlacementPreference, Platform, Resources, Task,
     TaskSpec, TaskState,
@@ -13,7 +15,7 @@ use swarm_scheduler::{Candidate, ClusterView, Outcome, TaskGroup, schedule};
 use crate::case::{Case, CaseResult};
 
 /// Arbitrary timestamp. The value is irrelevant because cases contain no failed tasks.
-const NOW: i64 = 1_000_000_000;
+const NOW: UnixTime = UnixTime::from_nanos(1_000_000_000);
 
 pub fn evaluate(case: &Case) -> CaseResult {
     match case.op.as_str() {
@@ -37,12 +39,12 @@ fn check_generic_resources(case: &Case) -> Option<CaseResult> {
     spec.resources.get_or_insert_default().reservations =
         Some(Resources { generic, ..Resources::default() });
     let group = TaskGroup {
-        service_id: "service",
+        service_id: Id::new("service"),
         spec_version: 1,
         spec: &spec,
         ports: &[],
         network_drivers: Vec::new(),
-        tasks: vec![Candidate { task_id: "task", ..Candidate::default() }],
+        tasks: vec![Candidate::new(Id::new("task"))],
     };
 
     let decisions = schedule(&mut cluster, &[group], NOW);
@@ -115,7 +117,7 @@ impl ScheduleCase {
             for outcome in request.schedule(&mut cluster) {
                 match outcome {
                     Outcome::Assigned(node) | Outcome::StopFirst { node_id: node, .. } => {
-                        *added.entry(node).or_default() += 1;
+                        *added.entry(node.into()).or_default() += 1;
                     }
                     Outcome::Unschedulable(_) | Outcome::Preempt(_) => pending += 1,
                 }
@@ -181,10 +183,9 @@ impl PlacementRequest {
 
         let ids: Vec<String> =
             (0..self.replicas).map(|n| format!("new-{}-{n:04}", self.service)).collect();
-        let tasks =
-            ids.iter().map(|id| Candidate { task_id: id, ..Candidate::default() }).collect();
+        let tasks = ids.iter().map(|id| Candidate::new(Id::new(id))).collect();
         let group = TaskGroup {
-            service_id: &self.service,
+            service_id: Id::new(&self.service),
             spec_version: 1,
             spec: &spec,
             ports: &[],

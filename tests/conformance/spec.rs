@@ -3,6 +3,7 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_access::managers::Managers;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointMode, EndpointSpec, FileTarget,
     Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources, RestartPolicy, Secret,
@@ -34,7 +35,7 @@ fn fault_tolerance(input: &Value) -> Option<CaseResult> {
 /// Returns the control API of a new cluster that contains the secrets `A` and `B`.
 pub fn new_control() -> Option<Control> {
     let store = Store::standalone();
-    let init = store.transact(0, |tx| {
+    let init = store.transact(UnixTime::EPOCH, |tx| {
         tx.create(Cluster {
             id: "cluster".into(),
             spec: Some(ClusterSpec {

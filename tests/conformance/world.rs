@@ -2,9 +2,11 @@
 //! and the agent reaches the desired state immediately.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::executor::block_on;
-use swarm_api::time::{from_nanos, to_proto};
+use swarm_api::id::Id;
+use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, Network, NetworkSpec, Node, NodeDescription,
     NodeSpec, NodeState, NodeStatus, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
@@ -12,7 +14,7 @@ use swarm_api::{
 use swarm_orchestrator::compute_plan;
 use swarm_raft_store::{Store, StoreError};
 
-const NANOS_PER_SEC: i64 = 1_000_000_000;
+const SECOND: Duration = Duration::from_secs(1);
 /// Maximum number of orchestrator and agent rounds in one time step.
 const MAX_ROUNDS: usize = 100;
 
@@ -27,7 +29,7 @@ pub type ExitCodeFn = fn(nth: usize, image: &str) -> Option<i32>;
 /// Simulated cluster and the observations recorded from it.
 pub struct World {
     store: Store,
-    now: i64,
+    now: UnixTime,
     next_id: u64,
     exit_code: ExitCodeFn,
     /// ID and image of each started task, in start order.
@@ -47,7 +49,7 @@ impl World {
     /// `nth` starts at 1.
     pub fn new(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Self, SimError> {
         let store = Store::standalone();
-        let now = 1000 * NANOS_PER_SEC;
+        let now = UnixTime::EPOCH + 1000 * SECOND;
         let init = store.transact(now, |tx| {
             tx.create(Cluster {
                 id: "cluster".into(),
@@ -89,7 +91,7 @@ impl World {
     pub fn advance(&mut self, seconds: usize) -> Result<(), SimError> {
         for _ in 0..seconds {
             self.run_until_stable()?;
-            self.now += NANOS_PER_SEC;
+            self.now += SECOND;
         }
         Ok(())
     }
@@ -109,7 +111,7 @@ impl World {
     /// Returns the image in the current service spec.
     pub fn image(&self) -> String {
         let view = self.store.view();
-        let spec = view.get::<Service>("s").and_then(|service| service.spec.as_ref());
+        let spec = view.get::<Service>(Id::new("s")).and_then(|service| service.spec.as_ref());
         spec.and_then(|spec| spec.task.as_ref()).map(spec_image).unwrap_or_default().to_owned()
     }
 
@@ -187,7 +189,7 @@ impl World {
         state: TaskState,
         exit_code: i32,
     ) -> Result<(), SimError> {
-        let now = from_nanos(self.now);
+        let now = self.now.into();
         if state == TaskState::Running {
             let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
             self.started.push((task.id.clone(), image.to_owned()));
@@ -209,7 +211,8 @@ impl World {
         let view = self.store.view();
         let running = view.all::<Task>().filter(|t| t.state() == TaskState::Running).count();
         self.max_running = self.max_running.max(running);
-        let status = view.get::<Service>("s").and_then(|service| service.update_status.as_ref());
+        let status =
+            view.get::<Service>(Id::new("s")).and_then(|service| service.update_status.as_ref());
         if let Some(state) = status.map(|status| status.state)
             && self.update_states.last() != Some(&state)
         {
@@ -219,7 +222,7 @@ impl World {
 
     fn update_service(&mut self, change: impl Fn(&mut Service) + Sync) -> Result<(), SimError> {
         let result = self.store.transact(self.now, |tx| {
-            let service = tx.view().get::<Service>("s").cloned();
+            let service = tx.view().get::<Service>(Id::new("s")).cloned();
             let Some(mut service) = service else { return Ok(()) };
             change(&mut service);
             tx.update(service)

@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use swarm_api::id::IdBuf;
-use swarm_api::time::{timestamp, unix_nanos};
+use swarm_api::time::timestamp;
 use swarm_api::{DiskPressure, Node, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::list::withhold_admin_details;
@@ -111,7 +111,7 @@ impl Doctor {
     }
 
     async fn run(&self, depth: Depth) -> Report {
-        let mut report = self.checks.run(self, unix_nanos(SystemTime::now()), depth).await;
+        let mut report = self.checks.run(self, SystemTime::now().into(), depth).await;
         report.merge((self.host_checks)(depth).await);
         report
     }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::generated::{Autoscale, Service, ServiceSpec, service_spec::Mode};
+use crate::generated::{Autoscale, Node, Service, ServiceSpec, service_spec::Mode};
+use crate::id::Id;
 use crate::limits::{AUTOSCALE_PERCENT_RANGE, MAX_REPLICAS};
 use crate::time::to_std_or;
 
@@ -133,15 +134,14 @@ impl Service {
         !self.is_wakeable() && self.replicas() == Some(0)
     }
 
-    /// Returns the node that ran `slot` before the service was last scaled to zero by the
-    /// autoscaler.
-    pub fn node_before_sleep(&self, slot: u64) -> Option<&str> {
+    /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
+    pub fn node_before_sleep(&self, slot: u64) -> Option<&Id<Node>> {
         // The event that put the service to sleep precedes the last one that started from zero.
         let woken = self.scale_events.iter().rposition(|event| event.from == 0)?;
         let slept = self.scale_events[..woken].last()?;
 
         let index = usize::try_from(slot).ok()?.checked_sub(1)?;
-        slept.node_ids.get(index).map(String::as_str)
+        slept.node_ids.get(index).and_then(|id| Id::non_empty(id))
     }
 }
 

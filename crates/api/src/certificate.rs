@@ -9,7 +9,7 @@ use crate::generated::{
     DnsProvider, HttpRoute, IssuedCertificate, RouteScheme, TsigAlgorithm, dns_provider,
 };
 use crate::object::Stored;
-use crate::time::{nanos, to_nanos, to_std_or};
+use crate::time::{UnixTime, to_std_or};
 
 /// Directory of the default ACME server.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -56,8 +56,8 @@ impl Certificate {
         self.failure.as_ref().filter(|failure| is_acme || failure.retry_at.is_none())
     }
 
-    /// Returns the summary at `now`, in nanoseconds since the Unix epoch.
-    pub fn status(&self, now: i64) -> CertificateStatus {
+    /// Returns the summary at `now`.
+    pub fn status(&self, now: UnixTime) -> CertificateStatus {
         let current = self.current.as_ref();
         CertificateStatus {
             state: self.state(now).into(),
@@ -68,7 +68,7 @@ impl Certificate {
     }
 
     /// Returns the state at `now`.
-    pub fn state(&self, now: i64) -> CertificateState {
+    pub fn state(&self, now: UnixTime) -> CertificateState {
         // The cluster's CA has issued the certificate in place of the selected issuer.
         let is_temporary = |current: &IssuedCertificate| {
             current.issuer() == CertificateIssuer::Cluster && current.issuer() != self.issuer()
@@ -87,20 +87,20 @@ impl Certificate {
 }
 
 impl IssuedCertificate {
-    /// Returns the end of the validity period in nanoseconds since the Unix epoch.
-    pub fn expires_at(&self) -> i64 {
-        self.not_after.as_ref().map_or(0, to_nanos)
+    /// Returns the end of the validity period.
+    pub fn expires_at(&self) -> UnixTime {
+        self.not_after.map_or(UnixTime::EPOCH, UnixTime::from)
     }
 
-    /// Returns the length of the validity period in nanoseconds.
-    pub fn lifetime(&self) -> i64 {
-        self.expires_at().saturating_sub(self.not_before.as_ref().map_or(0, to_nanos))
+    /// Returns the length of the validity period.
+    pub fn lifetime(&self) -> Duration {
+        let valid_from = self.not_before.map_or(UnixTime::EPOCH, UnixTime::from);
+        self.expires_at().saturating_duration_since(valid_from)
     }
 
-    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is
-    /// due earlier.
-    pub fn expiring_at(&self) -> i64 {
-        self.expires_at().saturating_sub((self.lifetime() / 6).min(nanos(MAX_EXPIRY_WARNING)))
+    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is due earlier.
+    pub fn expiring_at(&self) -> UnixTime {
+        self.expires_at() - (self.lifetime() / 6).min(MAX_EXPIRY_WARNING)
     }
 }
 
@@ -242,13 +242,14 @@ mod tests {
             ..Default::default()
         };
         let mut certificate = Certificate { current: Some(current), ..Default::default() };
-        let states = [499, 500, 600].map(|now| certificate.state(now).label());
+        let states =
+            [499, 500, 600].map(|now| certificate.state(UnixTime::from_nanos(now)).label());
         assert_eq!(states, ["valid", "expiring", "expired"]);
         let issuer = CertificateIssuer::Acme.into();
         certificate.source = Some(RouteCertificate { issuer, ..Default::default() });
-        assert_eq!(certificate.state(0), CertificateState::Pending);
+        assert_eq!(certificate.state(UnixTime::EPOCH), CertificateState::Pending);
         certificate.failure = Some(CertificateFailure::default());
-        assert_eq!(certificate.state(0), CertificateState::Failed);
+        assert_eq!(certificate.state(UnixTime::EPOCH), CertificateState::Failed);
     }
 
     #[test]

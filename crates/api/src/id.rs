@@ -10,7 +10,7 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 use rand::Rng;
 
-pub use typed::{Id, IdBuf};
+pub use typed::{ArcId, Id, IdBuf};
 
 /// Length of an ID, in characters.
 pub const ID_LEN: usize = 25;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::generated::{
-    BackupConsistency, RetainedCopy, Volume, VolumeAssignment, VolumeBinding, VolumeOperation,
-    VolumeOperationKind, VolumePhase, VolumeStage,
+    BackupConsistency, Node, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
+    VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
-use crate::time::{from_nanos, nanos};
+use crate::time::UnixTime;
 
 /// Maximum number of entries in `Node.volumes`.
 pub const MAX_LOCAL_VOLUMES: usize = 256;
@@ -38,34 +38,33 @@ impl Volume {
         self.operation.iter().chain(&self.history).find(|operation| operation.id == id)
     }
 
-    /// Moves the operation in progress, if any, to the history. `now` is in nanoseconds since the
-    /// epoch.
-    pub fn end_operation(&mut self, phase: VolumePhase, error: &str, now: i64) {
+    /// Moves the operation in progress, if any, to the history.
+    pub fn end_operation(&mut self, phase: VolumePhase, error: &str, now: UnixTime) {
         let Some(mut operation) = self.operation.take() else { return };
         operation.set_phase(phase);
         error.clone_into(&mut operation.error);
-        operation.phase_changed_at = Some(from_nanos(now));
+        operation.phase_changed_at = Some(now.into());
         self.history.push(operation);
         self.history.drain(..self.history.len().saturating_sub(HISTORY_LEN));
     }
 
     /// Marks the current copy, if any, as outdated. It is deleted after [`RETENTION_PERIOD`].
-    pub fn retire_current_copy(&mut self, now: i64) {
+    pub fn retire_current_copy(&mut self, now: UnixTime) {
         let node_id = std::mem::take(&mut self.node_id);
         self.hostname.clear();
         if !node_id.is_empty() {
-            let expires_at = Some(from_nanos(now.saturating_add(nanos(RETENTION_PERIOD))));
+            let expires_at = Some((now + RETENTION_PERIOD).into());
             let generation = self.generation;
             self.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
         }
     }
 
     /// Returns the nodes that receive the volume in their assignments. May contain duplicates.
-    pub fn involved_nodes(&self) -> impl Iterator<Item = &str> {
+    pub fn involved_nodes(&self) -> impl Iterator<Item = &Id<Node>> {
         let operation = self.operation.iter().map(|operation| &operation.node_id);
         let retained = self.retained.iter().map(|copy| &copy.node_id);
         let all = [&self.node_id].into_iter().chain(operation).chain(retained);
-        all.map(String::as_str).filter(|id| !id.is_empty())
+        all.filter_map(|id| Id::non_empty(id))
     }
 }
 
@@ -127,7 +126,7 @@ mod tests {
         let mut volume = Volume::default();
         for id in 0..HISTORY_LEN + 2 {
             volume.operation = Some(VolumeOperation { id: id.to_string(), ..Default::default() });
-            volume.end_operation(VolumePhase::Succeeded, "", 0);
+            volume.end_operation(VolumePhase::Succeeded, "", UnixTime::EPOCH);
         }
         assert_eq!(volume.history.len(), HISTORY_LEN);
         assert!(volume.find_operation("1").is_none() && volume.find_operation("2").is_some());

@@ -107,6 +107,7 @@ fn failed_moves(volume: &Volume) -> impl Iterator<Item = &VolumeOperation> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::time::UnixTime;
     use swarm_api::{Annotations, VolumeProgress};
 
     use super::*;
@@ -130,7 +131,7 @@ mod tests {
         let mut end = |id: &str, automatic, phase| {
             volume.operation =
                 Some(VolumeOperation { id: id.into(), automatic, ..Default::default() });
-            volume.end_operation(phase, "disk full", 0);
+            volume.end_operation(phase, "disk full", UnixTime::EPOCH);
             moves.check(&[&volume])
         };
         assert_eq!(end("earlier", true, VolumePhase::Failed), None);

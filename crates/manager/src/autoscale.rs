@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::defaults::AUTOSCALE_COOLDOWN;
-use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
+use swarm_api::id::Id;
+use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{ScaleEvent, Service, Task};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -35,19 +36,18 @@ struct Scaler {
 
 /// The replica count that one evaluation recommended.
 struct Sample {
-    /// Nanoseconds since the Unix epoch.
-    time: i64,
+    time: UnixTime,
     replicas: u64,
 }
 
 impl Scaler {
-    /// Returns the scale event that the service requires, if any. `now` is in nanoseconds since the epoch.
+    /// Returns the scale event that the service requires, if any.
     fn decide(
         &mut self,
         view: &View,
         service: &Service,
         load: &Load,
-        now: i64,
+        now: UnixTime,
     ) -> Option<ScaleEvent> {
         let rule = service.autoscale()?;
         let from = service.replicas()?;
@@ -71,7 +71,7 @@ impl Scaler {
 
         // Keep one sample from before the window to show that the history covers the entire window.
         let cooldown = to_std_or(rule.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
-        let window_start = now.saturating_sub(nanos(cooldown));
+        let window_start = now - cooldown;
         let history = self.recommendations.entry(service.id.clone()).or_default();
         let last_before_window = history.iter().rposition(|sample| sample.time <= window_start);
         let covers_window = last_before_window.is_some();
@@ -96,17 +96,18 @@ impl Scaler {
 
 /// Returns whether the service's last scale event is after `time`. Waking does not count, because
 /// the first task may be far too few.
-fn has_scaled_since(service: &Service, time: i64) -> bool {
+fn has_scaled_since(service: &Service, time: UnixTime) -> bool {
     let Some(event) = service.scale_events.last() else { return false };
-    event.from > 0 && event.timestamp.as_ref().is_some_and(|scaled_at| to_nanos(scaled_at) > time)
+    event.from > 0
+        && event.timestamp.as_ref().is_some_and(|scaled_at| UnixTime::from(scaled_at) > time)
 }
 
 /// Returns the event for a change of the replica count, or `None` if it stays the same.
-fn scale_event(from: u64, to: u64, reason: String, now: i64) -> Option<ScaleEvent> {
+fn scale_event(from: u64, to: u64, reason: String, now: UnixTime) -> Option<ScaleEvent> {
     if to == from {
         return None;
     }
-    Some(ScaleEvent { timestamp: Some(from_nanos(now)), from, to, reason, node_ids: Vec::new() })
+    Some(ScaleEvent { timestamp: Some(now.into()), from, to, reason, node_ids: Vec::new() })
 }
 
 /// Evaluates the load periodically.
@@ -143,8 +144,11 @@ impl Controller for Autoscaler {
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
         let view = self.store.view();
-        let now = self.clock.now_nanos();
-        self.scaler.lock().recommendations.retain(|id, _| view.get::<Service>(id).is_some());
+        let now = self.clock.now();
+        self.scaler
+            .lock()
+            .recommendations
+            .retain(|id, _| view.get::<Service>(Id::new(id)).is_some());
 
         let autoscaled: Vec<&Service> =
             view.all::<Service>().filter(|service| service.autoscale().is_some()).collect();
@@ -152,7 +156,7 @@ impl Controller for Autoscaler {
             return Ok(Next::after(EVALUATION_INTERVAL));
         }
 
-        let ids: BTreeSet<&str> = autoscaled.iter().map(|service| service.id.as_str()).collect();
+        let ids: BTreeSet<&Id<Service>> = autoscaled.iter().map(|service| service.id()).collect();
         let load = Load {
             cpu_by_task: self.usage.cpu_by_task(&ids),
             rates: self.traffic.rates(),
@@ -175,6 +179,7 @@ impl Controller for Autoscaler {
 #[cfg(test)]
 mod tests {
     use futures::executor::block_on;
+    use swarm_api::id::{Id, IdBuf};
     use swarm_api::service_spec::Mode;
     use swarm_api::time::to_proto;
     use swarm_api::{Autoscale, HttpRoute, ReplicatedMode, ServiceSpec, TaskState, TaskStatus};
@@ -183,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    const SECOND: i64 = 1_000_000_000;
+    const SECOND: Duration = Duration::from_secs(1);
 
     /// Returns the replica count after each evaluation, ten seconds apart, for the given per-task CPU percentages. The
     /// target is 60%.
@@ -199,14 +204,14 @@ mod tests {
         let mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
         let spec = ServiceSpec { mode, autoscale: Some(autoscale), ..ServiceSpec::default() };
         let service = Service { id: "s".into(), spec: Some(spec), ..Service::default() };
-        block_on(store.transact(0, |tx| tx.create(service.clone()))).unwrap();
-        let (mut scaler, mut now, mut counts) = (Scaler::default(), 0, Vec::new());
+        block_on(store.transact(UnixTime::EPOCH, |tx| tx.create(service.clone()))).unwrap();
+        let (mut scaler, mut now, mut counts) = (Scaler::default(), UnixTime::EPOCH, Vec::new());
         for percent in percents {
             now += 10 * SECOND;
             let replicas = sync_tasks(&store, now);
-            let loads = (0..replicas).map(|n| (format!("t{n}"), percent * 10_000_000));
+            let loads = (0..replicas).map(|n| (IdBuf::new(format!("t{n}")), percent * 10_000_000));
             let load = Load { cpu_by_task: loads.collect(), ..Load::default() };
-            let service = store.view().get::<Service>("s").cloned().unwrap();
+            let service = store.view().get::<Service>(Id::new("s")).cloned().unwrap();
             if let Some(event) = scaler.decide(&store.view(), &service, &load, now) {
                 block_on(scale::commit(&store, &service, &event, now, |_| true)).unwrap();
             }
@@ -216,12 +221,13 @@ mod tests {
     }
 
     /// Creates or removes tasks to match the replica count, and returns it.
-    fn sync_tasks(store: &Store, now: i64) -> u64 {
+    fn sync_tasks(store: &Store, now: UnixTime) -> u64 {
         let result = store.transact(now, |tx| {
-            let spec = tx.view().get::<Service>("s").and_then(|s| s.spec.clone());
+            let spec = tx.view().get::<Service>(Id::new("s")).and_then(|s| s.spec.clone());
             let Some(Mode::Replicated(mode)) = spec.and_then(|s| s.mode) else { unreachable!() };
             let before = tx.view().count::<Task>() as u64;
-            (mode.replicas..before).try_for_each(|n| tx.remove::<Task>(&format!("t{n}")))?;
+            (mode.replicas..before)
+                .try_for_each(|n| tx.remove::<Task>(Id::new(&format!("t{n}"))))?;
             let running = TaskState::Running.into();
             let status = Some(TaskStatus { state: running, ..TaskStatus::default() });
             for n in before..mode.replicas {
@@ -265,12 +271,21 @@ mod tests {
             routes: vec![HttpRoute::default(); routes],
             ..ServiceSpec::default()
         });
-        let woken = ScaleEvent { timestamp: Some(from_nanos(0)), to: 1, ..ScaleEvent::default() };
+        let woken = ScaleEvent {
+            timestamp: Some(UnixTime::from_nanos(0).into()),
+            to: 1,
+            ..ScaleEvent::default()
+        };
         let service = Service { spec, scale_events: vec![woken], ..Service::default() };
         let rate = TrafficRate { requests_per_second, ..TrafficRate::default() };
-        let rates = BTreeMap::from([(String::new(), rate)]);
+        let rates = BTreeMap::from([(IdBuf::new(""), rate)]);
         let load = Load { rates, has_all_rates: true, ..Load::default() };
-        let event = Scaler::default().decide(&Store::standalone().view(), &service, &load, SECOND);
+        let event = Scaler::default().decide(
+            &Store::standalone().view(),
+            &service,
+            &load,
+            UnixTime::EPOCH + SECOND,
+        );
         event.map(|event| event.to)
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use swarm_access::audit::Recorder;
 use swarm_access::managers::peers::PeerChannels;
+use swarm_api::time::UnixTime;
 use swarm_control::ControlContext;
 use swarm_control::write::WriteChecks;
 use swarm_controller::Controllers;
@@ -80,8 +81,8 @@ pub struct Core {
 /// The state from which metrics are computed.
 pub struct Scrape {
     pub view: View,
-    /// Time in nanoseconds since the Unix epoch.
-    pub now: i64,
+    /// Time.
+    pub now: UnixTime,
     pub is_leader: bool,
 }
 

@@ -12,6 +12,7 @@ use swarm_access::authorize::{Authorizer, RequiredRole};
 use swarm_access::managers;
 use swarm_access::managers::address_book::AddressBook;
 use swarm_access::managers::peers::PeerChannels;
+use swarm_api::id::{Id, IdBuf};
 use swarm_ca::{Caller, Credentials};
 use swarm_control::{ControlContext, Sops};
 use swarm_controller::Statuses;
@@ -160,7 +161,7 @@ impl Manager {
         let transport = PeerTransport::new(new_peers(), peer_failures.clone());
         let replica_config = ReplicaConfig::new(
             config.state_dir.join(RAFT_DIR),
-            identity.node_id.clone(),
+            Id::new(&identity.node_id),
             config.advertise_addr.clone(),
             config.data_keys,
         );
@@ -266,7 +267,7 @@ impl Manager {
             replica: self.0.replica.clone(),
             store: self.0.replica.store(),
             clock: self.0.clock.clone(),
-            local_node_id: self.0.credentials.identity().node_id.clone(),
+            local_node_id: IdBuf::new(&self.0.credentials.identity().node_id),
             seed,
             leader_state,
             controllers,
@@ -284,7 +285,7 @@ impl Manager {
             replica: self.0.replica.clone(),
             announcer: self.0.announcer.clone(),
             remotes: self.0.remotes.clone(),
-            local_node_id: self.0.credentials.identity().node_id.clone(),
+            local_node_id: IdBuf::new(&self.0.credentials.identity().node_id),
             join_status,
         };
 
@@ -383,8 +384,8 @@ impl Manager {
         };
 
         let is_member =
-            self.0.replica.watch_members().borrow().iter().any(|m| m.node_id == *node_id);
-        if is_member && self.0.announcer.address_book.record_announcement(node_id, addr) {
+            self.0.replica.watch_members().borrow().iter().any(|m| m.node_id == Id::new(node_id));
+        if is_member && self.0.announcer.address_book.record_announcement(Id::new(node_id), addr) {
             tracing::info!(manager = node_id, addr, "manager address changed");
         }
         Ok(())
@@ -398,7 +399,7 @@ impl Manager {
     /// Returns the leader's node ID and address, if there is a leader.
     pub fn leader(&self) -> Option<(String, String)> {
         let leader = self.0.replica.watch_leadership().borrow().leader.clone()?;
-        Some((leader.node_id, leader.addr))
+        Some((leader.node_id.into(), leader.addr))
     }
 
     /// Returns the node IDs and addresses of all managers, including this one.
@@ -407,7 +408,7 @@ impl Manager {
         let mut managers = Vec::new();
         for member in group {
             let addr = self.0.announcer.address_book.address(&member);
-            managers.push((member.node_id, addr));
+            managers.push((member.node_id.into(), addr));
         }
         managers
     }
@@ -432,7 +433,7 @@ impl Manager {
     /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the members if available,
     /// otherwise the local view.
     pub async fn removal_impact(&self) -> RemovalImpact {
-        let local_node_id = self.0.credentials.identity().node_id.clone();
+        let local_node_id = IdBuf::new(&self.0.credentials.identity().node_id);
         let state = self.0.leader_state.borrow().clone();
         let members = match &state {
             LeaderState::Remote { leader, .. } => {

@@ -38,7 +38,7 @@ impl ProblemList {
         let dispatcher = self.leader_state.borrow().services()?.dispatcher.clone();
         let view = self.store.view();
 
-        let mut report = self.checks.run(&view, self.clock.now_nanos(), depth).await;
+        let mut report = self.checks.run(&view, self.clock.now(), depth).await;
         report.merge(dispatcher.node_problems(&view));
         Some(root_causes(report.problems))
     }

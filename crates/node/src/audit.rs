@@ -8,7 +8,6 @@ use swarm_access::audit::{PendingEvent, Recorder};
 use swarm_access::authorize::{Effect, effect};
 use swarm_agent::session_state::{Connection, SessionState};
 use swarm_api::AuditEvent;
-use swarm_api::time::unix_nanos;
 use swarm_ca::Caller;
 use swarm_rpc::ReportAuditEventsRequest;
 use swarm_rpc::audit_client::AuditClient;
@@ -88,7 +87,7 @@ impl NodeAudit {
         };
 
         let origin = AuditEvent { user, object, ..AuditEvent::default() };
-        self.recorder.begin(request, origin, unix_nanos(SystemTime::now()))
+        self.recorder.begin(request, origin, SystemTime::now().into())
     }
 
     /// Reports events until dropped.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use swarm_agent::doctor::HostChecks;
-use swarm_api::time::unix_nanos;
+use swarm_api::time::UnixTime;
 use swarm_controller::FailingJobs;
 use swarm_log_forwarder::problems::LogDelivery;
 use swarm_problem::{Check, Checks, Depth, Kind, Report};
@@ -36,7 +36,7 @@ pub fn node_kinds() -> Vec<(Kind, Depth)> {
 
 /// Runs the checks of the host's components.
 pub async fn check_host(host: Arc<Host>, depth: Depth) -> Report {
-    host.checks.run(&host, unix_nanos(SystemTime::now()), depth).await
+    host.checks.run(&host, SystemTime::now().into(), depth).await
 }
 
 /// Lets the agent report the problems of the host together with its own.
@@ -55,7 +55,7 @@ impl<C: Check<S>, S: 'static> Check<Arc<Host>> for Component<C, S> {
         self.check.kinds()
     }
 
-    fn check(&self, host: &Arc<Host>, now: i64, report: &mut Report) {
+    fn check(&self, host: &Arc<Host>, now: UnixTime, report: &mut Report) {
         if let Some(component) = (self.select)(host) {
             self.check.check(&component, now, report);
         }

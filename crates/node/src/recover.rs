@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
 use swarm_api::id;
+use swarm_api::id::Id;
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 use swarm_spec::data_path;
@@ -133,11 +134,11 @@ fn new_manager(
 ) -> NewManager {
     let node_id = if let Some(local) = subject
         && local.cluster_id == recovered.cluster_id()
-        && recovered.contains_node(&local.node_id)
+        && recovered.contains_node(Id::new(&local.node_id))
     {
         local.node_id.clone()
     } else if let Some(owner) = &recovered.node_id
-        && recovered.contains_node(owner)
+        && recovered.contains_node(Id::new(owner))
     {
         owner.clone()
     } else {

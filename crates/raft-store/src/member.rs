@@ -1,12 +1,15 @@
 //! Raft group members and their status.
 
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
+
 /// Member of the Raft group.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// Random nonzero ID that is never reused for another log.
     pub raft_id: u64,
     /// ID of the node that runs the member.
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Listener address as `host:port`.
     pub addr: String,
 }

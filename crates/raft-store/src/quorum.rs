@@ -120,12 +120,18 @@ impl Display for QuorumStatus<'_> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::IdBuf;
+
     use super::*;
     use crate::Member;
 
     fn group(reachable: &[bool]) -> Vec<MemberState> {
         let state = |(n, reachable): (usize, &bool)| MemberState {
-            member: Member { raft_id: n as u64, node_id: format!("m{n}"), addr: String::new() },
+            member: Member {
+                raft_id: n as u64,
+                node_id: IdBuf::new(format!("m{n}")),
+                addr: String::new(),
+            },
             is_voter: true,
             reachable: *reachable,
             is_leader: n == 0,

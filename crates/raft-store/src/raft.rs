@@ -5,6 +5,8 @@
 use std::fmt;
 
 use prost::bytes::Bytes;
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
 
 use crate::error::StoreError;
 use crate::member::Member;
@@ -42,10 +44,18 @@ pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, state_machine::StateSnapshot>;
 
 /// Node ID and address of a group member.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NodeAddress {
-    pub(crate) node_id: String,
+    pub(crate) node_id: IdBuf<Node>,
     pub(crate) addr: String,
+}
+
+/// The storage test suite of openraft creates its members with this.
+#[cfg(test)]
+impl Default for NodeAddress {
+    fn default() -> Self {
+        Self { node_id: IdBuf::new(""), addr: String::new() }
+    }
 }
 
 impl NodeAddress {

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::{Config, RaftState, SnapshotPolicy};
+use swarm_api::Node;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_disk::InsufficientSpace;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +62,7 @@ pub struct ReplicaConfig {
     /// Dedicated directory for the log and the snapshot. Created if missing.
     pub dir: PathBuf,
     /// ID of the local node.
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Address advertised to other managers, as `host:port`.
     pub addr: String,
     /// Keys that encrypt the contents of `dir`. The caller stores them in a root-only file. Contains multiple keys until
@@ -91,13 +94,13 @@ impl ReplicaConfig {
     /// 10,000 entries or 64 MiB, and 500 retained entries.
     pub fn new(
         dir: impl Into<PathBuf>,
-        node_id: impl Into<String>,
+        node_id: &Id<Node>,
         addr: impl Into<String>,
         data_keys: impl Into<DataKeys>,
     ) -> Self {
         Self {
             dir: dir.into(),
-            node_id: node_id.into(),
+            node_id: node_id.to_owned(),
             addr: addr.into(),
             data_keys: data_keys.into(),
             heartbeat_interval: DEFAULT_HEARTBEAT,
@@ -239,8 +242,8 @@ impl Replica {
 
     /// Starts the core with the identity that was found on disk.
     async fn resume(&self, identity: Identity) -> Result<(), StoreError> {
-        let local_id = &self.0.config.node_id;
-        let stored_id = &identity.node_id;
+        let local_id = &*self.0.config.node_id;
+        let stored_id = Id::<Node>::new(&identity.node_id);
         if local_id != stored_id {
             let dir = self.0.config.dir.display();
             let message = format!("{dir} belongs to node {stored_id}, but this is node {local_id}");
@@ -339,7 +342,7 @@ impl Replica {
             return Err(StoreError::Rejected("raft ID must not be 0".to_owned()));
         }
 
-        let identity = Identity { raft_id, node_id: self.0.config.node_id.clone() };
+        let identity = Identity { raft_id, node_id: self.0.config.node_id.to_string() };
         self.0.log.set_identity(&identity).await.map_err(fatal_error)?;
         self.start_core(raft_id).await
     }
@@ -369,7 +372,7 @@ impl Replica {
     /// Removes the member on the specified node. Fails if the removal would lose quorum. To remove itself, the leader
     /// transfers leadership and returns [`StoreError::NotLeader`], and the caller must retry on the successor. Leader
     /// only.
-    pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
+    pub async fn remove_member(&self, node_id: &Id<Node>) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.remove_member(node_id).boxed().await
     }
@@ -416,11 +419,11 @@ impl Replica {
     }
 
     /// Returns the archive metadata for `view`, which must belong to this replica.
-    pub fn archive_meta(&self, view: &View, saved_at_ns: i64) -> ArchiveMeta {
+    pub fn archive_meta(&self, view: &View, saved_at: UnixTime) -> ArchiveMeta {
         let metrics = self.0.consensus.get().map(|c| c.metrics());
         let term = metrics.and_then(|m| m.last_applied).map_or(0, |log_id| log_id.leader_id.term);
         let members = self.members().into_iter().map(|m| m.member).collect();
-        ArchiveMeta { index: view.version(), term, saved_at_ns, members }
+        ArchiveMeta { index: view.version(), term, saved_at, members }
     }
 
     /// Returns a receiver for the member list, ordered by Raft ID. It is updated when a change reaches this replica,

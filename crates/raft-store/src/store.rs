@@ -4,6 +4,7 @@ mod committer;
 
 use std::sync::{Arc, OnceLock};
 
+use swarm_api::time::UnixTime;
 use tokio::sync::Mutex;
 
 use crate::erased_arc::ErasedArc;
@@ -91,23 +92,23 @@ impl Store {
     /// Runs `body` on the latest view and returns once its writes are durable on a majority and applied locally.
     ///
     /// Transactions that arrive while a command is in flight share one command and one sync, but each observes all
-    /// previous transactions. `body` may run multiple times. A transaction without writes is not proposed. `now_ns` is
+    /// previous transactions. `body` may run multiple times. A transaction without writes is not proposed. `now` is
     /// the caller's wall-clock time. Returns [`StoreError::NotLeader`] on followers.
     pub async fn transact<R: Send, E: From<StoreError>>(
         &self,
-        now_ns: i64,
+        now: UnixTime,
         body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
-        self.transact_idempotent(now_ns, "", body).await
+        self.transact_idempotent(now, None, body).await
     }
 
     /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
     /// request fails with [`StoreError::DuplicateRequest`], which contains the original version. The last 10,000 request
-    /// IDs are retained.
+    /// IDs are retained. Without an ID, it is the same as [`Self::transact`].
     pub async fn transact_idempotent<R: Send, E: From<StoreError>>(
         &self,
-        now_ns: i64,
-        request_id: &str,
+        now: UnixTime,
+        request_id: Option<&str>,
         mut body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
         // The output is kept here, so that the commit path is not compiled again for each caller.
@@ -116,7 +117,7 @@ impl Store {
             output = Some(body(transaction)?);
             Ok(())
         };
-        self.commit(now_ns, request_id, &mut run).await?;
+        self.commit(now, request_id, &mut run).await?;
 
         #[expect(clippy::expect_used, reason = "a commit succeeds only if the last run did")]
         Ok(output.expect("transaction should have an output"))
@@ -124,15 +125,15 @@ impl Store {
 
     async fn commit<E: From<StoreError>>(
         &self,
-        now_ns: i64,
-        request_id: &str,
+        now: UnixTime,
+        request_id: Option<&str>,
         body: &mut (dyn FnMut(&mut Transaction) -> Result<(), E> + Send),
     ) -> Result<(), E> {
         match &self.0.mode {
             StoreMode::Standalone { write_lock } => {
-                transact_standalone(&self.0.publisher, write_lock, now_ns, request_id, body).await
+                transact_standalone(&self.0.publisher, write_lock, now, request_id, body).await
             }
-            StoreMode::Replicated(committer) => committer.transact(now_ns, request_id, body).await,
+            StoreMode::Replicated(committer) => committer.transact(now, request_id, body).await,
         }
     }
 }
@@ -141,25 +142,27 @@ impl Store {
 async fn transact_standalone<R, E: From<StoreError>>(
     publisher: &Publisher,
     write_lock: &Mutex<()>,
-    now_ns: i64,
-    request_id: &str,
+    now: UnixTime,
+    request_id: Option<&str>,
     mut body: impl FnMut(&mut Transaction) -> Result<R, E>,
 ) -> Result<R, E> {
     let _guard = write_lock.lock().await;
     let base = publisher.view();
-    if let Some(version) = base.request_version(request_id) {
+    if let Some(request_id) = request_id
+        && let Some(version) = base.request_version(request_id)
+    {
         let request_id = request_id.to_owned();
         return Err(StoreError::DuplicateRequest { request_id, version }.into());
     }
 
     let index = base.version() + 1;
-    let mut batch = Batch::new(base, index, now_ns);
+    let mut batch = Batch::new(base, index, now);
     let mut transaction =
         batch.begin().ok_or_else(|| StoreError::Rejected("transaction was aborted".to_owned()))?;
     let result = body(&mut transaction)?;
 
     let Some(bytes) = transaction.encoded_size() else { return Ok(result) };
-    check_size(bytes + request_id.len(), MAX_COMMAND_BYTES)?;
+    check_size(bytes + request_id.map_or(0, str::len), MAX_COMMAND_BYTES)?;
     batch.commit(transaction, bytes, request_id);
     if let Some(FinishedBatch { applied, .. }) = batch.finish() {
         publisher.commit(applied.state, Commit { version: index, changes: applied.changes });

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement,
     PlacementPreference, ResourceRequirements, Resources, TaskSpec,
@@ -39,14 +41,17 @@ fn measure_rate(mut cluster: ClusterView, services: usize, spec: &TaskSpec) -> u
         .collect();
     let start = Instant::now();
     for (service_id, tasks) in &ids {
-        let tasks = tasks
-            .iter()
-            .map(|task_id| Candidate { task_id, node_id: None, ..Candidate::default() })
-            .collect();
+        let tasks = tasks.iter().map(|task_id| Candidate::new(Id::new(task_id))).collect();
         let network_drivers = vec!["overlay"];
-        let group =
-            TaskGroup { service_id, spec_version: 1, spec, ports: &[], network_drivers, tasks };
-        let decisions = schedule(&mut cluster, &[group], 0);
+        let group = TaskGroup {
+            service_id: Id::new(service_id),
+            spec_version: 1,
+            spec,
+            ports: &[],
+            network_drivers,
+            tasks,
+        };
+        let decisions = schedule(&mut cluster, &[group], UnixTime::EPOCH);
         assert!(
             decisions.iter().all(|d| matches!(d.outcome, Outcome::Assigned(_))),
             "all tasks should be scheduled"

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Node, Task};
+
 use crate::cluster::ClusterView;
 use crate::group::{Candidate, Outcome};
 use crate::preempt::preempt;
@@ -12,22 +15,22 @@ use crate::spread::{NodeAccess, Rank};
 pub(crate) fn assign_best(
     cluster: &mut ClusterView,
     search: &NodeSearch<'_>,
-    task_id: &str,
-) -> Option<String> {
+    task_id: &Id<Task>,
+) -> Option<IdBuf<Node>> {
     let profile = search.profile();
     let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
     let chosen =
         search.spread_tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
     cluster.rankings.put_back(profile, ranking);
 
-    chosen.map(|index| cluster.rankings.node_ids[index].to_string())
+    chosen.map(|index| cluster.rankings.node_ids[index].as_id().to_owned())
 }
 
 /// Assigns one task to the node selected by the decision tree.
 pub(crate) struct Assigner<'a> {
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) search: &'a NodeSearch<'a>,
-    pub(crate) task_id: &'a str,
+    pub(crate) task_id: &'a Id<Task>,
 }
 
 impl NodeAccess for Assigner<'_> {

@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use swarm_api::{GenericResource, Node, PlacementStrategy, Task, TaskState};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{GenericResource, Node, PlacementStrategy, Service, Task, TaskState};
 
 use crate::node::{NodeInfo, PlacedTask};
 use crate::nodes::Nodes;
@@ -20,7 +21,7 @@ pub struct ClusterView {
     /// Strategy for choosing among eligible nodes.
     pub strategy: PlacementStrategy,
     /// Priorities by service ID if preemption is enabled; `None` if it is disabled.
-    pub priorities: Option<HashMap<String, i32>>,
+    pub priorities: Option<HashMap<IdBuf<Service>, i32>>,
     pub(crate) rankings: Rankings,
     pub(crate) reservations: RecentReservations,
 }
@@ -29,13 +30,13 @@ impl ClusterView {
     /// Inserts or updates a node, preserving its tasks.
     pub fn put_node(&mut self, node: Node) {
         self.rankings.invalidate();
-        let info = Arc::make_mut(self.nodes.get_or_insert(&node.id));
+        let info = Arc::make_mut(self.nodes.get_or_insert(node.id()));
         info.resources.set_total(node.description.as_ref().and_then(|d| d.resources.as_ref()));
         info.node = Arc::new(node);
     }
 
     /// Removes a node and its tasks.
-    pub fn remove_node(&mut self, node_id: &str) {
+    pub fn remove_node(&mut self, node_id: &Id<Node>) {
         self.rankings.invalidate();
         self.nodes.remove(node_id);
     }
@@ -43,9 +44,10 @@ impl ClusterView {
     /// Records the current state of a task. An assigned, non-terminal task reserves resources, and a failed task is
     /// added to the node's failure history. Tasks on unknown nodes are ignored.
     pub fn put_task(&mut self, task: &Task) {
-        let Some(info) = self.nodes.get_mut(&task.node_id).map(Arc::make_mut) else { return };
+        let Some(node_id) = task.node_id() else { return };
+        let Some(info) = self.nodes.get_mut(node_id).map(Arc::make_mut) else { return };
         self.rankings.invalidate();
-        info.release(&task.id);
+        info.release(task.id());
 
         let state = task.state();
         if task.occupies_node() {
@@ -53,7 +55,7 @@ impl ClusterView {
             let active = not_evicted && task.desired_state() <= TaskState::Complete;
             let reservation = self.reservations.for_task(task);
             let generic_resources = task.assigned_generic_resources.clone();
-            info.insert_task(&task.id, PlacedTask { reservation, generic_resources, active });
+            info.insert_task(task.id(), PlacedTask { reservation, generic_resources, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {
             info.record_failure(task);
@@ -77,7 +79,7 @@ impl ClusterView {
     }
 
     /// Releases the resources of a task.
-    pub fn release_task(&mut self, node_id: &str, task_id: &str) {
+    pub fn release_task(&mut self, node_id: &Id<Node>, task_id: &Id<Task>) {
         if let Some(info) = self.node_mut(node_id) {
             info.release(task_id);
         }
@@ -85,13 +87,15 @@ impl ClusterView {
 
     /// Removes a task, including its entry in the failure history.
     pub fn remove_task(&mut self, task: &Task) {
-        if let Some(info) = self.node_mut(&task.node_id) {
-            info.release(&task.id);
+        if let Some(node_id) = task.node_id()
+            && let Some(info) = self.node_mut(node_id)
+        {
+            info.release(task.id());
             info.remove_failure(task);
         }
     }
 
-    pub(crate) fn node_mut(&mut self, node_id: &str) -> Option<&mut NodeInfo> {
+    pub(crate) fn node_mut(&mut self, node_id: &Id<Node>) -> Option<&mut NodeInfo> {
         self.rankings.invalidate();
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
@@ -100,7 +104,7 @@ impl ClusterView {
     /// of invalidating them.
     pub(crate) fn update_node_tasks<R>(
         &mut self,
-        node_id: &str,
+        node_id: &Id<Node>,
         update: impl FnOnce(&mut NodeInfo) -> R,
     ) -> Option<R> {
         let result = update(Arc::make_mut(self.nodes.get_mut(node_id)?));
@@ -109,13 +113,17 @@ impl ClusterView {
     }
 
     /// Returns the generic resources assigned to a task.
-    pub fn assigned_generic_resources(&self, node_id: &str, task_id: &str) -> &[GenericResource] {
+    pub fn assigned_generic_resources(
+        &self,
+        node_id: &Id<Node>,
+        task_id: &Id<Task>,
+    ) -> &[GenericResource] {
         let placed = self.nodes.get(node_id).and_then(|info| info.tasks.get(task_id));
         placed.map_or(&[][..], |placed| &placed.generic_resources)
     }
 
     /// Returns a node by ID.
-    pub fn node(&self, node_id: &str) -> Option<&NodeInfo> {
+    pub fn node(&self, node_id: &Id<Node>) -> Option<&NodeInfo> {
         self.nodes.get(node_id).map(|info| &**info)
     }
 }

@@ -1,6 +1,8 @@
 //! Explains why each node is or is not eligible for a task, using the same filters and ranking as scheduling.
 
+use swarm_api::id::IdBuf;
 use swarm_api::size::format_binary;
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, NodeAvailability, Protocol, port};
 
 use crate::cluster::ClusterView;
@@ -11,10 +13,10 @@ use crate::resources::{ResourceKind, Shortage};
 use crate::search::NodeSearch;
 
 /// Evaluation of one node for a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeFit {
     /// The node ID.
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Descriptions of all failed filters. Empty if the node is eligible.
     pub failed_filters: Vec<String>,
     /// Position in the ranking, starting at 1 for the best node; 0 if the node is not eligible.
@@ -30,14 +32,14 @@ pub struct NodeFit {
 }
 
 /// Evaluates every node for one additional task of `group`, best node first. The group's task list is ignored.
-pub fn explain(cluster: &ClusterView, group: &TaskGroup<'_>, now_ns: i64) -> Vec<NodeFit> {
-    let search = NodeSearch::new(cluster, group, now_ns);
+pub fn explain(cluster: &ClusterView, group: &TaskGroup<'_>, now: UnixTime) -> Vec<NodeFit> {
+    let search = NodeSearch::new(cluster, group, now);
     let requirements = &search.requirements;
     let mut fits: Vec<NodeFit> = cluster
         .nodes
         .iter()
         .map(|(id, info)| NodeFit {
-            node_id: id.to_string(),
+            node_id: id.as_id().to_owned(),
             failed_filters: Filter::ALL
                 .into_iter()
                 .filter(|filter| requirements.fails(*filter, info))

@@ -292,6 +292,8 @@ pub(crate) fn normalize_platform(platform: &Platform) -> (String, String) {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::Id;
+
     use super::*;
 
     const NEW_OPTION: Feature = Feature { name: "new-option", min_level: 2 };
@@ -299,7 +301,8 @@ mod tests {
     #[test]
     fn node_below_the_level_of_a_required_feature_is_rejected() {
         let spec = TaskSpec::default();
-        let mut requirements = Requirements::new(Reservation::new("s1", &spec, &[]), &spec, &[]);
+        let mut requirements =
+            Requirements::new(Reservation::new(Id::new("s1"), &spec, &[]), &spec, &[]);
         requirements.features.push(&NEW_OPTION);
 
         for (level, expected) in [(1, Some(Filter::FeatureLevel)), (2, None)] {
@@ -309,7 +312,10 @@ mod tests {
             description.feature_level = level;
             let cluster = crate::fixture::cluster([node]);
 
-            assert_eq!(requirements.first_failed(cluster.nodes.get("a").unwrap()), expected);
+            assert_eq!(
+                requirements.first_failed(cluster.nodes.get(Id::new("a")).unwrap()),
+                expected
+            );
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Test fixtures for building small clusters.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement, PortConfig,
     ResourceRequirements, Resources, Task, TaskSpec, TaskState, TaskStatus,
@@ -9,7 +12,7 @@ use swarm_api::{
 
 use crate::{Candidate, ClusterView, Decision, Outcome, TaskGroup, schedule};
 
-pub(crate) const SECOND: i64 = 1_000_000_000;
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn node(id: &str) -> Node {
     Node {
@@ -72,12 +75,9 @@ pub(crate) fn schedule_tasks(
     n: usize,
 ) -> Vec<String> {
     let ids: Vec<String> = (0..n).map(|i| format!("new{i}")).collect();
-    let tasks = ids
-        .iter()
-        .map(|id| Candidate { task_id: id, node_id: None, ..Candidate::default() })
-        .collect();
+    let tasks = ids.iter().map(|id| Candidate::new(Id::new(id))).collect();
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 1,
         spec,
         ports,
@@ -86,14 +86,14 @@ pub(crate) fn schedule_tasks(
     };
 
     let describe = |d: Decision| match d.outcome {
-        Outcome::Assigned(id) => id,
+        Outcome::Assigned(id) => id.into(),
         Outcome::Unschedulable(reason) => reason,
         Outcome::StopFirst { node_id, .. } => {
             panic!("unexpected stop-first outcome on {node_id} for a task without a predecessor")
         }
         Outcome::Preempt(preemption) => panic!("unexpected preemption: {preemption:?}"),
     };
-    schedule(cluster, &[group], 10 * SECOND).into_iter().map(describe).collect()
+    schedule(cluster, &[group], UnixTime::EPOCH + 10 * SECOND).into_iter().map(describe).collect()
 }
 
 pub(crate) fn count_per_node(placed: &[String]) -> BTreeMap<&str, usize> {

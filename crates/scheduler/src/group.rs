@@ -1,12 +1,13 @@
 //! Input and output types of the scheduler.
 
-use swarm_api::{PortConfig, TaskSpec};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Node, PortConfig, Service, Task, TaskSpec};
 
 /// Tasks of one service that share a spec.
 #[derive(Clone, Debug)]
 pub struct TaskGroup<'a> {
     /// The service ID.
-    pub service_id: &'a str,
+    pub service_id: &'a Id<Service>,
     /// Spec version. Failures are tracked per version.
     pub spec_version: u64,
     /// The task spec.
@@ -20,19 +21,24 @@ pub struct TaskGroup<'a> {
 }
 
 /// A task to be scheduled.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
     /// The task ID.
-    pub task_id: &'a str,
+    pub task_id: &'a Id<Task>,
     /// The preassigned node, if any.
-    pub node_id: Option<&'a str>,
+    pub node_id: Option<&'a Id<Node>>,
     /// The task that this task replaces, which keeps running in the slot until then.
     pub predecessor: Option<Predecessor<'a>>,
 }
 
-impl Candidate<'_> {
+impl<'a> Candidate<'a> {
+    /// Returns a candidate without a preassigned node or a predecessor.
+    pub fn new(task_id: &'a Id<Task>) -> Self {
+        Self { task_id, node_id: None, predecessor: None }
+    }
+
     /// Returns whether the task may be placed on the node: it is preassigned to that node or to none.
-    pub(crate) fn allows_node(&self, node_id: &str) -> bool {
+    pub(crate) fn allows_node(&self, node_id: &Id<Node>) -> bool {
         self.node_id.is_none_or(|preassigned| preassigned == node_id)
     }
 }
@@ -41,7 +47,7 @@ impl Candidate<'_> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
     /// The task ID.
-    pub task_id: String,
+    pub task_id: IdBuf<Task>,
     /// The assigned node, or the reason that no node is suitable.
     pub outcome: Outcome,
 }
@@ -50,11 +56,11 @@ pub struct Decision {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// The task is assigned to this node. Its resources are already reserved in the cluster view.
-    Assigned(String),
+    Assigned(IdBuf<Node>),
     /// The task is assigned and its resources are reserved, but its predecessor must stop before it starts.
     StopFirst {
         /// The assigned node.
-        node_id: String,
+        node_id: IdBuf<Node>,
         /// Reason that the tasks cannot overlap. Empty if overlap was not requested.
         reason: String,
     },
@@ -68,9 +74,9 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug)]
 pub struct Predecessor<'a> {
     /// The task ID.
-    pub task_id: &'a str,
+    pub task_id: &'a Id<Task>,
     /// The node on which the task runs.
-    pub node_id: &'a str,
+    pub node_id: &'a Id<Node>,
     /// Whether the replacement should start before this task stops, if both fit.
     pub may_overlap: bool,
 }
@@ -79,7 +85,7 @@ pub struct Predecessor<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preemption {
     /// The selected node.
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Tasks to preempt. Empty if the tasks that are already stopping free enough resources.
-    pub victims: Vec<String>,
+    pub victims: Vec<IdBuf<Task>>,
 }

@@ -4,16 +4,18 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use swarm_api::time::to_nanos;
-use swarm_api::{GenericResource, Node, Task};
+use swarm_api::id::{ArcId, Id, IdBuf};
+use swarm_api::time::UnixTime;
+use swarm_api::{GenericResource, Node, Service, Task};
 
 use crate::reservation::Reservation;
 use crate::resources::NodeResources;
 
-/// Time window in which task failures affect a node's rank, in nanoseconds.
-const FAILURE_WINDOW_NS: i64 = 5 * 60 * 1_000_000_000;
+/// Time window in which task failures affect a node's rank.
+const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// Number of recent failures of a spec at which a node is penalized.
 const FAILURE_THRESHOLD: usize = 5;
 /// Maximum number of failures recorded per node and spec. Additional entries would not affect any decision.
@@ -23,15 +25,17 @@ const MAX_RECORDED_FAILURES: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeInfo {
     pub(crate) node: Arc<Node>,
-    pub(crate) tasks: FxHashMap<Arc<str>, PlacedTask>,
-    active_by_service: FxHashMap<Arc<str>, usize>,
+    pub(crate) tasks: FxHashMap<ArcId<Task>, PlacedTask>,
+    active_by_service: FxHashMap<ArcId<Service>, usize>,
     active_count: usize,
     pub(crate) resources: NodeResources,
     /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
     host_ports: HashMap<(i32, u32), usize>,
     /// Failure times by task ID, keyed by service ID and spec version.
-    failures: HashMap<(String, u64), BTreeMap<String, i64>>,
+    failures: HashMap<(IdBuf<Service>, u64), FailureTimes>,
 }
+
+type FailureTimes = BTreeMap<IdBuf<Task>, UnixTime>;
 
 /// Resources and ports reserved by a task on its node.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +49,7 @@ pub(crate) struct PlacedTask {
 
 impl NodeInfo {
     /// Returns the number of active tasks of a service on this node.
-    pub fn active_for_service(&self, service_id: &str) -> usize {
+    pub fn active_for_service(&self, service_id: &Id<Service>) -> usize {
         self.active_by_service.get(service_id).copied().unwrap_or(0)
     }
 
@@ -78,9 +82,9 @@ impl NodeInfo {
     /// Returns the number of recent failures of a spec on this node, or 0 if it is below [`FAILURE_THRESHOLD`].
     pub(crate) fn recent_failures(
         &self,
-        service_id: &str,
+        service_id: &Id<Service>,
         spec_version: u64,
-        now_ns: i64,
+        now: UnixTime,
     ) -> usize {
         if self.failures.is_empty() {
             return 0;
@@ -88,25 +92,27 @@ impl NodeInfo {
 
         let key = (service_id.to_owned(), spec_version);
         let Some(times) = self.failures.get(&key) else { return 0 };
-        let count =
-            times.values().filter(|at| now_ns.saturating_sub(**at) <= FAILURE_WINDOW_NS).count();
+        let count = times
+            .values()
+            .filter(|at| now.saturating_duration_since(**at) <= FAILURE_WINDOW)
+            .count();
         if count >= FAILURE_THRESHOLD { count } else { 0 }
     }
 
     /// Reserves the resources of a newly assigned task.
-    pub(crate) fn reserve(&mut self, task_id: &str, reservation: &Arc<Reservation>) {
+    pub(crate) fn reserve(&mut self, task_id: &Id<Task>, reservation: &Arc<Reservation>) {
         self.release(task_id);
         let generic_resources = self.resources.select_generic_resources(reservation);
         let reservation = Arc::clone(reservation);
         self.insert_task(task_id, PlacedTask { reservation, generic_resources, active: true });
     }
 
-    pub(crate) fn insert_task(&mut self, task_id: &str, placed: PlacedTask) {
+    pub(crate) fn insert_task(&mut self, task_id: &Id<Task>, placed: PlacedTask) {
         self.update_counts(&placed, 1);
         self.tasks.insert(task_id.into(), placed);
     }
 
-    pub(crate) fn release(&mut self, task_id: &str) -> Option<PlacedTask> {
+    pub(crate) fn release(&mut self, task_id: &Id<Task>) -> Option<PlacedTask> {
         let placed = self.tasks.remove(task_id)?;
         self.update_counts(&placed, -1);
         Some(placed)
@@ -120,7 +126,7 @@ impl NodeInfo {
             adjust_count(&mut self.host_ports, *port, sign);
         }
         if placed.active {
-            adjust_count(&mut self.active_by_service, Arc::clone(&reservation.service_id), sign);
+            adjust_count(&mut self.active_by_service, reservation.service_id.clone(), sign);
             self.active_count = self.active_count.saturating_add_signed(sign as isize);
         }
     }
@@ -130,9 +136,9 @@ impl NodeInfo {
             return;
         }
 
-        let key = (task.service_id.clone(), task.spec_version);
+        let key = (task.service_id().to_owned(), task.spec_version);
         if let Some(times) = self.failures.get_mut(&key) {
-            times.remove(&task.id);
+            times.remove(task.id());
             if times.is_empty() {
                 self.failures.remove(&key);
             }
@@ -141,10 +147,11 @@ impl NodeInfo {
 
     pub(crate) fn record_failure(&mut self, task: &Task) {
         let failed_at = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
-        let failed_at = failed_at.map_or(0, to_nanos);
+        let failed_at = failed_at.map_or(UnixTime::EPOCH, UnixTime::from);
 
-        let times = self.failures.entry((task.service_id.clone(), task.spec_version)).or_default();
-        times.insert(task.id.clone(), failed_at);
+        let times =
+            self.failures.entry((task.service_id().to_owned(), task.spec_version)).or_default();
+        times.insert(task.id().to_owned(), failed_at);
 
         if times.len() > MAX_RECORDED_FAILURES
             && let Some(oldest) =

@@ -3,22 +3,24 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use swarm_api::Node;
+use swarm_api::id::{ArcId, Id};
 
 use crate::node::NodeInfo;
 
 /// Nodes by ID. Clones share the nodes until they are modified.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Nodes {
-    sorted: Vec<(Arc<str>, Arc<NodeInfo>)>,
-    positions: FxHashMap<Arc<str>, usize>,
+    sorted: Vec<(ArcId<Node>, Arc<NodeInfo>)>,
+    positions: FxHashMap<ArcId<Node>, usize>,
 }
 
 impl Nodes {
-    pub(crate) fn get(&self, id: &str) -> Option<&Arc<NodeInfo>> {
+    pub(crate) fn get(&self, id: &Id<Node>) -> Option<&Arc<NodeInfo>> {
         self.at(*self.positions.get(id)?)
     }
 
-    pub(crate) fn get_mut(&mut self, id: &str) -> Option<&mut Arc<NodeInfo>> {
+    pub(crate) fn get_mut(&mut self, id: &Id<Node>) -> Option<&mut Arc<NodeInfo>> {
         self.at_mut(*self.positions.get(id)?)
     }
 
@@ -32,7 +34,7 @@ impl Nodes {
     }
 
     /// Returns the node, after adding an empty one if it is missing.
-    pub(crate) fn get_or_insert(&mut self, id: &str) -> &mut Arc<NodeInfo> {
+    pub(crate) fn get_or_insert(&mut self, id: &Id<Node>) -> &mut Arc<NodeInfo> {
         let index = self.sorted.partition_point(|(other, _)| **other < *id);
         if !self.positions.contains_key(id) {
             // Nodes usually arrive in ID order, so that no position has to shift.
@@ -44,14 +46,14 @@ impl Nodes {
                 }
             }
 
-            let id: Arc<str> = id.into();
-            self.positions.insert(Arc::clone(&id), index);
+            let id: ArcId<Node> = id.into();
+            self.positions.insert(id.clone(), index);
             self.sorted.insert(index, (id, Arc::default()));
         }
         &mut self.sorted[index].1
     }
 
-    pub(crate) fn remove(&mut self, id: &str) {
+    pub(crate) fn remove(&mut self, id: &Id<Node>) {
         let Some(index) = self.positions.remove(id) else { return };
         self.sorted.remove(index);
         for position in self.positions.values_mut() {
@@ -61,15 +63,15 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<NodeInfo>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ArcId<Node>, &Arc<NodeInfo>)> {
         self.sorted.iter().map(|(id, info)| (id, info))
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Arc<NodeInfo>)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&ArcId<Node>, &mut Arc<NodeInfo>)> {
         self.sorted.iter_mut().map(|(id, info)| (&*id, info))
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ArcId<Node>> {
         self.sorted.iter().map(|(id, _)| id)
     }
 
@@ -86,11 +88,11 @@ mod tests {
     fn positions_follow_insertions_and_removals() {
         let mut nodes = Nodes::default();
         for id in ["c", "a", "d", "b", "a"] {
-            nodes.get_or_insert(id);
+            nodes.get_or_insert(Id::new(id));
         }
-        nodes.remove("b");
-        assert_eq!(nodes.keys().map(|id| &**id).collect::<Vec<_>>(), ["a", "c", "d"]);
+        nodes.remove(Id::new("b"));
+        assert_eq!(nodes.keys().map(|id| id.as_str()).collect::<Vec<_>>(), ["a", "c", "d"]);
         assert!(nodes.iter().all(|(id, info)| Arc::ptr_eq(nodes.get(id).unwrap(), info)));
-        assert!(nodes.get("b").is_none());
+        assert!(nodes.get(Id::new("b")).is_none());
     }
 }

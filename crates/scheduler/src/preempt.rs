@@ -4,6 +4,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use swarm_api::id::IdBuf;
+use swarm_api::{Node, Service, Task};
+
 use crate::cluster::ClusterView;
 use crate::filter::Filter;
 use crate::group::{Candidate, Preemption};
@@ -13,7 +16,7 @@ use crate::search::NodeSearch;
 /// The tasks that must stop on a node for one more task to fit.
 #[derive(Default)]
 struct Victims {
-    task_ids: Vec<String>,
+    task_ids: Vec<IdBuf<Task>>,
     /// `None` if there are no victims.
     highest_priority: Option<i32>,
 }
@@ -35,7 +38,7 @@ pub(crate) fn preempt(
     let priorities = priorities.as_ref()?;
     rankings.invalidate();
 
-    let mut best: Option<(String, Victims)> = None;
+    let mut best: Option<(IdBuf<Node>, Victims)> = None;
     for (node_id, info) in nodes.iter_mut().filter(|(id, _)| task.allows_node(id)) {
         if Filter::NODE_FILTERS.into_iter().any(|filter| search.requirements.fails(filter, info)) {
             continue;
@@ -44,13 +47,13 @@ pub(crate) fn preempt(
             continue;
         };
         if best.as_ref().is_none_or(|(_, cheapest)| victims.cost() < cheapest.cost()) {
-            best = Some((node_id.to_string(), victims));
+            best = Some((node_id.as_id().to_owned(), victims));
         }
     }
     let (node_id, victims) = best?;
 
     // The victims now count as stopping, so the next task does not preempt them again.
-    let info = Arc::make_mut(nodes.get_mut(node_id.as_str())?);
+    let info = Arc::make_mut(nodes.get_mut(&node_id)?);
     for id in &victims.task_ids {
         if let Some(placed) = info.release(id) {
             info.insert_task(id, PlacedTask { active: false, ..placed });
@@ -66,16 +69,16 @@ pub(crate) fn preempt(
 fn select_victims(
     info: &mut NodeInfo,
     search: &NodeSearch<'_>,
-    priorities: &HashMap<String, i32>,
+    priorities: &HashMap<IdBuf<Service>, i32>,
 ) -> Option<Victims> {
     let mut removed = release_stopping_tasks(info);
 
     let own_priority = priorities.get(search.group.service_id).copied().unwrap_or(0);
     let mut candidates = Vec::new();
     for (id, placed) in &info.tasks {
-        let priority = priorities.get(&*placed.reservation.service_id).copied().unwrap_or(0);
+        let priority = priorities.get(placed.reservation.service_id.as_id()).copied().unwrap_or(0);
         if priority < own_priority {
-            candidates.push((priority, id.to_string()));
+            candidates.push((priority, id.as_id().to_owned()));
         }
     }
     candidates.sort_unstable();
@@ -115,9 +118,9 @@ fn fits(search: &NodeSearch<'_>, info: &NodeInfo) -> bool {
 }
 
 /// Removes the tasks that are already stopping from the node, and returns them with their IDs.
-fn release_stopping_tasks(info: &mut NodeInfo) -> Vec<(String, PlacedTask)> {
+fn release_stopping_tasks(info: &mut NodeInfo) -> Vec<(IdBuf<Task>, PlacedTask)> {
     let stopping = info.tasks.iter().filter(|(_, placed)| !placed.active);
-    let ids: Vec<String> = stopping.map(|(id, _)| id.to_string()).collect();
+    let ids: Vec<IdBuf<Task>> = stopping.map(|(id, _)| id.as_id().to_owned()).collect();
     ids.into_iter().filter_map(|id| Some((id.clone(), info.release(&id)?))).collect()
 }
 

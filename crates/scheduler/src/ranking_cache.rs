@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_api::feature_gate::Feature;
-use swarm_api::{HostAccess, PlacementPreference};
+use swarm_api::id::{ArcId, Id};
+use swarm_api::{HostAccess, Node, PlacementPreference};
 
 use crate::filter::{Filter, Requirements};
 use crate::node::NodeInfo;
@@ -120,7 +121,7 @@ impl Ranking {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rankings {
     /// Node IDs by index.
-    pub(crate) node_ids: Vec<Arc<str>>,
+    pub(crate) node_ids: Vec<ArcId<Node>>,
     cached: Vec<(Profile, Ranking)>,
     /// Indexes of the nodes whose tasks have changed, in order.
     changed_nodes: Vec<usize>,
@@ -147,7 +148,7 @@ impl Rankings {
     }
 
     /// Records that the tasks of a node have changed.
-    pub(crate) fn mark_changed_by_id(&mut self, node_id: &str) {
+    pub(crate) fn mark_changed_by_id(&mut self, node_id: &Id<Node>) {
         // The ID is missing only if no ranking has been built yet.
         if let Ok(index) = self.node_ids.binary_search_by(|id| (**id).cmp(node_id)) {
             self.mark_changed(index);

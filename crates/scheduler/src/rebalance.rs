@@ -4,6 +4,10 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, Task};
+
 use crate::cluster::ClusterView;
 use crate::group::TaskGroup;
 use crate::preference::label_path;
@@ -13,11 +17,11 @@ use crate::search::NodeSearch;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The task ID.
-    pub task_id: String,
+    pub task_id: IdBuf<Task>,
     /// The current node.
-    pub from: String,
+    pub from: IdBuf<Node>,
     /// The node that the scheduler would select now.
-    pub to: String,
+    pub to: IdBuf<Node>,
     /// The imbalance that the move reduces.
     pub imbalance: Imbalance,
     /// Task counts at the source and destination before the move.
@@ -48,7 +52,7 @@ pub struct RebalanceLimits {
 pub fn rebalance(
     cluster: &mut ClusterView,
     groups: &[TaskGroup<'_>],
-    now_ns: i64,
+    now: UnixTime,
     limits: RebalanceLimits,
 ) -> Vec<Move> {
     let min_task_difference = limits.min_task_difference.max(2);
@@ -58,8 +62,7 @@ pub fn rebalance(
     while moves.len() < limits.max_moves && !pending.is_empty() {
         let mut proposals = Vec::new();
         for group in pending {
-            if let Some(task_move) = best_move(cluster, group, now_ns, min_task_difference, &moves)
-            {
+            if let Some(task_move) = best_move(cluster, group, now, min_task_difference, &moves) {
                 proposals.push((group, task_move));
             }
         }
@@ -70,7 +73,7 @@ pub fn rebalance(
             (task_move.imbalance, Reverse(source - destination))
         });
         let Some((group, task_move)) = best else { break };
-        apply_move(cluster, group, task_move, now_ns);
+        apply_move(cluster, group, task_move, now);
         moves.push(task_move.clone());
 
         // Drop the groups that have no move. Moving the tasks of other groups only changes the total task counts, so it
@@ -80,8 +83,8 @@ pub fn rebalance(
     moves
 }
 
-fn apply_move(cluster: &mut ClusterView, group: &TaskGroup<'_>, task_move: &Move, now_ns: i64) {
-    let search = NodeSearch::new(cluster, group, now_ns);
+fn apply_move(cluster: &mut ClusterView, group: &TaskGroup<'_>, task_move: &Move, now: UnixTime) {
+    let search = NodeSearch::new(cluster, group, now);
     cluster.release_task(&task_move.from, &task_move.task_id);
     if let Some(info) = cluster.node_mut(&task_move.to) {
         info.reserve(&task_move.task_id, &search.requirements.reservation);
@@ -92,11 +95,11 @@ fn apply_move(cluster: &mut ClusterView, group: &TaskGroup<'_>, task_move: &Move
 fn best_move(
     cluster: &mut ClusterView,
     group: &TaskGroup<'_>,
-    now_ns: i64,
+    now: UnixTime,
     min_task_difference: usize,
     moved: &[Move],
 ) -> Option<Move> {
-    let search = NodeSearch::new(cluster, group, now_ns);
+    let search = NodeSearch::new(cluster, group, now);
     // Binpacking concentrates tasks on purpose.
     if search.uses_binpack() {
         return None;
@@ -116,12 +119,13 @@ fn best_move(
     let info = cluster.node_mut(from)?;
     let placed = info.release(task)?;
     let chosen = search.ranked_nodes(cluster, 1).pop();
-    let to = chosen.and_then(|index| cluster.nodes.keys().nth(index)).map(|id| id.to_string());
+    let to =
+        chosen.and_then(|index| cluster.nodes.keys().nth(index)).map(|id| id.as_id().to_owned());
     if let Some(info) = cluster.node_mut(from) {
         info.insert_task(task, placed);
     }
 
-    let to = to.filter(|to| to != from)?;
+    let to = to.filter(|to| *to != from)?;
     if cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0) {
         return None;
     }
@@ -132,7 +136,7 @@ fn best_move(
 
 /// Load of each node, by node ID.
 struct Loads {
-    nodes: BTreeMap<String, Load>,
+    nodes: BTreeMap<IdBuf<Node>, Load>,
 }
 
 struct Load {
@@ -169,12 +173,12 @@ impl Loads {
             counts.push(info.active_count());
 
             let path = path.iter().map(|value| (*value).to_owned()).collect();
-            nodes.insert(id.to_string(), Load { path, counts });
+            nodes.insert(id.as_id().to_owned(), Load { path, counts });
         }
         Loads { nodes }
     }
 
-    fn for_node(&self, id: &str) -> Option<&[usize]> {
+    fn for_node(&self, id: &Id<Node>) -> Option<&[usize]> {
         self.nodes.get(id).map(|load| load.counts.as_slice())
     }
 
@@ -182,8 +186,8 @@ impl Loads {
     /// higher-priority imbalance.
     fn reduced_imbalance(
         &self,
-        from: &str,
-        to: &str,
+        from: &Id<Node>,
+        to: &Id<Node>,
         min_task_difference: usize,
     ) -> Option<(Imbalance, (usize, usize))> {
         let from = self.nodes.get(from)?;

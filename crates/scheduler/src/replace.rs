@@ -2,6 +2,9 @@
 //! otherwise it is assigned as if the predecessor had stopped. In both cases the node can prepare the new task while the
 //! old one is still running.
 
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
+
 use crate::assign::{assign_best, preempt_or_reject};
 use crate::cluster::ClusterView;
 use crate::filter::summarize_failures;
@@ -47,7 +50,7 @@ fn try_assign(
     cluster: &mut ClusterView,
     search: &NodeSearch<'_>,
     task: &Candidate<'_>,
-) -> Option<String> {
+) -> Option<IdBuf<Node>> {
     let Some(node_id) = task.node_id else { return assign_best(cluster, search, task.task_id) };
 
     let requirements = &search.requirements;

@@ -3,15 +3,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use swarm_api::{PortConfig, PublishMode, Resources, Task, TaskSpec};
+use swarm_api::id::{ArcId, Id};
+use swarm_api::{PortConfig, PublishMode, Resources, Service, Task, TaskSpec};
 
 /// Number of reservations that later tasks can share. The tasks of several services are interleaved in a commit.
 const MAX_RECENT: usize = 16;
 
 /// Reservations and host-mode ports of one task.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Reservation {
-    pub(crate) service_id: Arc<str>,
+    pub(crate) service_id: ArcId<Service>,
     /// Empty unless the reservation belongs to a stored task.
     pub(crate) service_name: String,
     pub(crate) nano_cpus: i64,
@@ -24,7 +25,7 @@ pub struct Reservation {
 
 impl Reservation {
     /// Computes the reservation of a task of `service_id` from its spec and published ports.
-    pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Reservation {
+    pub fn new(service_id: &Id<Service>, spec: &TaskSpec, ports: &[PortConfig]) -> Reservation {
         let reserved =
             spec.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
         Reservation {
@@ -45,11 +46,8 @@ impl Reservation {
     pub fn from_task(task: &Task) -> Reservation {
         let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
         let reservation = match &task.spec {
-            Some(spec) => Reservation::new(&task.service_id, spec, ports),
-            None => Reservation {
-                service_id: task.service_id.as_str().into(),
-                ..Reservation::default()
-            },
+            Some(spec) => Reservation::new(task.service_id(), spec, ports),
+            None => Reservation::new(task.service_id(), &TaskSpec::default(), &[]),
         };
 
         let service_name = task.service_annotations.as_ref().map(|a| a.name.clone());

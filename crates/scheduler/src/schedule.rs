@@ -1,5 +1,9 @@
 //! Scheduling of task groups. Preassigned tasks, such as global service tasks, are only validated against their node.
 
+use swarm_api::Node;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+
 use crate::assign::{Assigner, preempt_or_reject};
 use crate::cluster::ClusterView;
 use crate::filter::no_suitable_node_message;
@@ -8,11 +12,15 @@ use crate::replace::schedule_replacement;
 use crate::search::NodeSearch;
 
 /// Schedules all tasks in `groups` and reserves their resources in `cluster`. Preassigned tasks and replacements are
-/// handled first, followed by the remaining tasks in group order. `now_ns` is the current time, used to identify recent
+/// handled first, followed by the remaining tasks in group order. `now` is the current time, used to identify recent
 /// failures.
-pub fn schedule(cluster: &mut ClusterView, groups: &[TaskGroup<'_>], now_ns: i64) -> Vec<Decision> {
+pub fn schedule(
+    cluster: &mut ClusterView,
+    groups: &[TaskGroup<'_>],
+    now: UnixTime,
+) -> Vec<Decision> {
     let searches: Vec<NodeSearch<'_>> =
-        groups.iter().map(|group| NodeSearch::new(cluster, group, now_ns)).collect();
+        groups.iter().map(|group| NodeSearch::new(cluster, group, now)).collect();
     let mut decisions = Vec::with_capacity(groups.iter().map(|g| g.tasks.len()).sum());
 
     for search in &searches {
@@ -35,7 +43,7 @@ fn validate_preassigned(
     cluster: &mut ClusterView,
     search: &NodeSearch<'_>,
     task: &Candidate<'_>,
-    node_id: &str,
+    node_id: &Id<Node>,
 ) -> Decision {
     let requirements = &search.requirements;
     let outcome = match cluster.node_mut(node_id) {
@@ -79,7 +87,7 @@ fn schedule_unassigned(
         match tree.assign(&mut Assigner { cluster, search, task_id: task.task_id }) {
             Some(index) => decisions.push(Decision {
                 task_id: task.task_id.to_owned(),
-                outcome: Outcome::Assigned(cluster.rankings.node_ids[index].to_string()),
+                outcome: Outcome::Assigned(cluster.rankings.node_ids[index].as_id().to_owned()),
             }),
             None => unscheduled.push(task),
         }

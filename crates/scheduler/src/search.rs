@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use swarm_api::time::UnixTime;
 use swarm_api::{PlacementPreference, PlacementStrategy};
 
 use crate::cluster::ClusterView;
@@ -17,7 +18,7 @@ use crate::spread::{Branch, NodeAccess, Rank};
 pub(crate) struct NodeSearch<'g> {
     pub(crate) group: &'g TaskGroup<'g>,
     pub(crate) requirements: Requirements,
-    now_ns: i64,
+    now: UnixTime,
     /// Whether to prefer the most utilized node.
     binpack: bool,
 }
@@ -26,14 +27,14 @@ impl<'g> NodeSearch<'g> {
     pub(crate) fn new(
         cluster: &ClusterView,
         group: &'g TaskGroup<'g>,
-        now_ns: i64,
+        now: UnixTime,
     ) -> NodeSearch<'g> {
         let reservation = Reservation::new(group.service_id, group.spec, group.ports);
         // Without reservations a node never fills up, so binpacking would put every task on one node.
         let has_reservations = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && has_reservations;
         let requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
-        NodeSearch { group, requirements, now_ns, binpack }
+        NodeSearch { group, requirements, now, binpack }
     }
 
     /// Returns whether the most utilized node is preferred.
@@ -43,7 +44,7 @@ impl<'g> NodeSearch<'g> {
 
     /// Returns the number of recent failures of the spec on the node, or 0 if it is below the penalty threshold.
     pub(crate) fn recent_failures(&self, info: &NodeInfo) -> usize {
-        info.recent_failures(self.group.service_id, self.group.spec_version, self.now_ns)
+        info.recent_failures(self.group.service_id, self.group.spec_version, self.now)
     }
 
     /// Returns the node's rank for one more task, or `None` if the task does not fit.

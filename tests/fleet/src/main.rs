@@ -24,9 +24,11 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, ContainerSpec, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus,
-    ReplicatedMode, Resources, Service, ServiceSpec, TaskSpec, service_spec, time,
+    ReplicatedMode, Resources, Service, ServiceSpec, TaskSpec, service_spec,
 };
 use swarm_ca::Root;
 use swarm_controller::clock::Clock;
@@ -213,7 +215,7 @@ async fn start_leader(
         replica: replica.clone(),
         store: replica.store(),
         clock: Clock::system(),
-        local_node_id: replicas::manager_name(1),
+        local_node_id: IdBuf::new(replicas::manager_name(1)),
         seed: Some(seed),
         leader_state: sender,
         controllers: std::sync::Arc::new(|_, _| {}),
@@ -289,6 +291,6 @@ fn service(number: usize, replicas: usize) -> Service {
     Service { id: name, spec: Some(spec), ..Service::default() }
 }
 
-fn now() -> i64 {
-    time::unix_nanos(SystemTime::now())
+fn now() -> UnixTime {
+    UnixTime::from(SystemTime::now())
 }

@@ -13,12 +13,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the number of tasks that have a node, without reading them.
 pub fn assigned(view: &View) -> usize {
-    view.count::<Task>() - view.tasks_by_node("").count()
+    view.count::<Task>() - view.unassigned_tasks().count()
 }
 
 /// Returns the number of running tasks, without reading them.
 pub fn running(view: &View) -> usize {
-    let counts = view.all::<Service>().map(|service| view.task_summary(&service.id).running);
+    let counts = view.all::<Service>().map(|service| view.task_summary(service.id()).running);
     counts.sum::<u64>().try_into().unwrap()
 }
 

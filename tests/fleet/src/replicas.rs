@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 use tokio::net::TcpListener;
 
@@ -53,7 +54,10 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
         // The guard comes first, so that a failed assertion kills the child.
         followers.push(Follower(child));
         assert_eq!(ready.trim_end(), "ready");
-        leader.add_member(Member { raft_id: id, node_id: manager_name(id), addr }).await.unwrap();
+        leader
+            .add_member(Member { raft_id: id, node_id: IdBuf::new(manager_name(id)), addr })
+            .await
+            .unwrap();
     }
     (leader, followers)
 }
@@ -72,7 +76,8 @@ pub async fn run_follower(id: &str, addr: &str, dir: &Path) {
 }
 
 async fn open(id: u64, addr: &str, dir: &Path) -> Replica {
-    let config = ReplicaConfig::new(dir.join(manager_name(id)), manager_name(id), addr, [7; 32]);
+    let config =
+        ReplicaConfig::new(dir.join(manager_name(id)), Id::new(&manager_name(id)), addr, [7; 32]);
     let replica = Replica::open(config, Arc::new(TcpTransport::default())).await.unwrap();
     let listener = TcpListener::bind(addr).await.unwrap();
     tokio::spawn(tcp::serve(listener, replica.clone()));

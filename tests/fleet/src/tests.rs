@@ -1,6 +1,7 @@
 //! Tests of the client cache against the real API, for clusters with too many tasks to cache.
 
 use swarm_access::managers::Managers;
+use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, ClusterSpec, Task};
 use swarm_client::Client;
 use swarm_client::cache::{Cache, Coverage, Focus, Selection, Subscription, TaskSource};
@@ -12,7 +13,7 @@ use swarm_rpc::watch_server::WatchServer;
 use super::*;
 
 async fn write(store: &Store, body: impl FnMut(&mut Transaction) -> Result<(), StoreError> + Send) {
-    store.transact(0, body).await.unwrap();
+    store.transact(UnixTime::EPOCH, body).await.unwrap();
 }
 
 /// Creates a service with `replicas` replicas and `tasks` tasks on the node with the same number.

@@ -11,6 +11,7 @@ use rand::seq::SliceRandom;
 use swarm_access::managers::Managers;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
+use swarm_api::id::Id;
 use swarm_api::{
     HttpTraffic, NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding,
 };
@@ -293,8 +294,9 @@ impl Agent {
         let service =
             NodeVolumesService::new(instance.replica.store(), managers, self.world.clock(host));
 
-        let reported =
-            instance.terminated.run_until_cancelled(service.report(&self.node_id, &report));
+        let reported = instance
+            .terminated
+            .run_until_cancelled(service.report(Id::new(&self.node_id), &report));
         if let Some(Err(error)) = reported.await {
             self.world
                 .trace

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
+use swarm_api::id::Id;
 use swarm_api::{Annotations, Config, ConfigSpec, Secret, SecretSpec};
 use swarm_raft_store::{StoreError, Transaction};
 use tokio_util::sync::CancellationToken;
@@ -205,7 +206,7 @@ impl Client {
         change: impl FnMut(&mut Transaction) -> Result<(), WriteError> + Send,
     ) -> Outcome {
         let store = instance.replica.store();
-        let transaction = store.transact_idempotent(self.world.now_ns(host), request_id, change);
+        let transaction = store.transact_idempotent(self.world.now(host), Some(request_id), change);
         let result = instance.terminated.run_until_cancelled(transaction).await;
         self.world.observe(host);
 
@@ -232,7 +233,7 @@ impl Client {
         let change = |tx: &mut Transaction| {
             let existing_id = tx.view().by_name::<Config>(&name).map(|config| config.id.clone());
             match existing_id {
-                Some(existing_id) => tx.remove::<Config>(&existing_id)?,
+                Some(existing_id) => tx.remove::<Config>(Id::new(&existing_id))?,
                 None => tx.create(config(&id, &name))?,
             }
             Ok(())
@@ -307,7 +308,7 @@ fn compare_and_swap(
 
     match (existing, spec) {
         (Some(secret), Some(spec)) => tx.update(Secret { spec: Some(spec), ..secret })?,
-        (Some(secret), None) => tx.remove::<Secret>(&secret.id)?,
+        (Some(secret), None) => tx.remove::<Secret>(secret.id())?,
         (None, Some(spec)) => {
             let id = id.to_owned();
             tx.create(Secret { id, spec: Some(spec), ..Secret::default() })?;

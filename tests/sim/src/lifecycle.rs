@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_access::managers::address_book::AddressBook;
+use swarm_api::id::{Id, IdBuf};
 use swarm_ca::Root;
 use swarm_controller::Statuses;
 use swarm_manager::ClusterSeed;
@@ -37,7 +38,7 @@ impl World {
         };
         self.trace.record(format!("{} starts, generation {generation}", node_id(host)));
 
-        let config = ReplicaConfig::new("", node_id(host), addr(host), DISK_KEY)
+        let config = ReplicaConfig::new("", Id::new(&node_id(host)), addr(host), DISK_KEY)
             .with_simulation(disk, processor);
 
         let world = Arc::clone(self);
@@ -107,8 +108,8 @@ impl World {
             replica: instance.replica.clone(),
             store: instance.replica.store(),
             clock: self.clock(host),
-            local_node_id: node_id(host),
-            seed: if is_first_start { cluster_seed(self.clock(host).now()) } else { None },
+            local_node_id: IdBuf::new(node_id(host)),
+            seed: if is_first_start { cluster_seed(self.clock(host).system_time()) } else { None },
             leader_state,
             controllers: term_controllers(features, instance.leader_state.clone()),
             statuses: instance.controller_statuses.clone(),
@@ -247,7 +248,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn startup_completes_after_caller_is_cancelled() {
-        let world = World::new(1, Settings { host_count: 1, ..Settings::default() }, false);
+        let files_dir = tempfile::tempdir().unwrap();
+        let settings = Settings { host_count: 1, ..Settings::default() };
+        let world = World::new(1, settings, files_dir.path(), false);
         let cancelled = tokio::time::timeout(Duration::ZERO, world.start(0));
         assert!(cancelled.await.is_err());
         let up = async {

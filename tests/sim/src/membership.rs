@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rand::RngExt;
+use swarm_api::id::Id;
 use swarm_raft_store::MemberState;
 
 use crate::host::{index_from_node_id, node_id};
@@ -91,7 +92,7 @@ pub async fn remove(world: &Arc<World>, host: usize) {
 
     let name = node_id(host);
     world.trace.record(format!("{} removes {name}", node_id(leader)));
-    let removal = leader_instance.replica.remove_member(&name);
+    let removal = leader_instance.replica.remove_member(Id::new(&name));
     let message = match leader_instance.terminated.run_until_cancelled(removal).await {
         Some(Ok(())) => {
             world.wipe_disk(host);

@@ -74,7 +74,7 @@ impl Proxies {
         for &name in &self.called_services {
             let Some(service) = view.by_name::<Service>(name) else { continue };
             let running_versions: BTreeSet<u64> = view
-                .tasks_by_service(&service.id)
+                .tasks_by_service(service.id())
                 .filter(|task| task.state() == TaskState::Running && task.should_run())
                 .map(|task| task.spec_version)
                 .collect();

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::simulation::{SimulatedCpu, SimulatedDisk, state_digest};
@@ -26,8 +28,8 @@ use crate::proxy::Proxies;
 use crate::trace::Trace;
 use crate::volume::VolumeDisks;
 
-/// Wall clock time at the start of a run, in nanoseconds since the Unix epoch.
-const EPOCH_NS: i64 = 1_700_000_000_000_000_000;
+/// Wall clock time at the start of a run.
+const START_TIME: UnixTime = UnixTime::from_nanos(1_700_000_000_000_000_000);
 /// Number of exit reports that a manager can lag behind.
 const MAX_PENDING_EXITS: usize = 64;
 
@@ -158,17 +160,17 @@ impl World {
         self.conditions.lock()
     }
 
-    /// Returns a host's wall clock time in nanoseconds since the Unix epoch.
-    pub fn now_ns(&self, host: usize) -> i64 {
+    /// Returns a host's wall clock time.
+    pub fn now(&self, host: usize) -> UnixTime {
         let skew = self.hosts.lock()[host].clock_skew_ns;
-        EPOCH_NS + skew + i64::try_from(self.trace.elapsed_ms()).unwrap_or(0) * 1_000_000
+        let elapsed = Duration::from_millis(u64::try_from(self.trace.elapsed_ms()).unwrap_or(0));
+        UnixTime::from_nanos(START_TIME.as_nanos() + skew) + elapsed
     }
 
     /// Returns a host's wall clock.
     pub fn clock(self: &Arc<Self>, host: usize) -> Clock {
         let world = Arc::clone(self);
-        let nanos = move || u64::try_from(world.now_ns(host)).unwrap_or(0);
-        Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos()))
+        Clock::new(move || world.now(host).into())
     }
 
     /// Returns the directory for the files of a host's manager. It may not exist yet.
@@ -235,7 +237,7 @@ impl World {
     /// Returns the replica's member entry, or `None` if it has no Raft ID yet.
     pub fn member(&self, host: usize, replica: &Replica) -> Option<Member> {
         let raft_id = replica.raft_id()?;
-        Some(Member { raft_id, node_id: node_id(host), addr: addr(host) })
+        Some(Member { raft_id, node_id: IdBuf::new(node_id(host)), addr: addr(host) })
     }
 
     /// Checks a host's current state against the invariants.

@@ -2,6 +2,7 @@
 
 use swarm_api::DiskPressure;
 use swarm_api::disk_pressure::Level;
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use super::Doctor;
@@ -21,7 +22,7 @@ impl Check<Doctor> for DiskSpace {
         &[DISK_LOW, DISK_FULL]
     }
 
-    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+    fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
         check_pressure(&node.disk_pressure.borrow(), report);
     }
 }

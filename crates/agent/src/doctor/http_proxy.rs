@@ -1,5 +1,6 @@
 //! Problems of the node's HTTP proxy.
 
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use super::Doctor;
@@ -24,7 +25,7 @@ impl Check<Doctor> for ProxyErrors {
         &[HTTP_PROXY_FAILED, HTTP_PROXY_CONFIG_INVALID]
     }
 
-    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+    fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
         if node.current_assignments().http.settings.is_none() {
             return;
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use tokio::time::Instant;
 
@@ -32,7 +33,7 @@ impl Check<Doctor> for ManagerSession {
         &[MANAGERS_UNREACHABLE, TASK_STATUS_UNDELIVERED, TASK_STATUS_REJECTED]
     }
 
-    fn check(&self, node: &Doctor, _now: i64, report: &mut Report) {
+    fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
         if node.session.borrow().connection.is_none() {
             let cause = "no manager is reachable from this node";
             let remedy = "check that a majority of the managers are running and that their ports \

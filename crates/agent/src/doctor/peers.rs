@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt;
 use prost::Message;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::time::{timestamp, unix_nanos};
+use swarm_api::time::timestamp;
 use swarm_api::{Network, Node, PeerAssignment};
 use swarm_problem::node::{NODE_DOWN, incoming};
 use swarm_problem::{Kind, Object, Problem, Report, Severity};
@@ -157,7 +157,7 @@ impl Doctor {
         let diagnosis = NodeDiagnosis {
             node_id: peer.id.clone(),
             hostname: peer.hostname.clone(),
-            problems: incoming(&diagnosis.problems, &peer.id, unix_nanos(received)),
+            problems: incoming(&diagnosis.problems, peer.id(), received.into()),
             ..diagnosis
         };
         let clock = diagnosis.clock.and_then(|clock| clock.try_into().ok()).unwrap_or(sent);

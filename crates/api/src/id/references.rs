@@ -5,10 +5,10 @@ use super::Id;
 use crate::{
     Backend, Certificate, CertificateAssignment, Config, ConfigAssignment, ConfigReference,
     ContainerAttachment, EndpointAssignment, HttpBackend, HttpServiceAssignment, HttpTraffic,
-    LocalVolume, Network, NetworkAssignment, NetworkAttachment, Node, NodeAttachment,
-    PeerAssignment, PeerPath, RaftMember, RegistryAuthAssignment, RejectedStatus, RemovedNode,
-    RetainedCopy, Secret, SecretAssignment, SecretReference, Service, StackManifest, StackRevision,
-    Task, TaskStatusUpdate, VirtualIp, Volume, VolumeBinding, VolumeOperation,
+    LocalVolume, Network, NetworkAssignment, NetworkAttachment, NetworkAttachmentConfig, Node,
+    NodeAttachment, PeerAssignment, PeerPath, RaftMember, RegistryAuthAssignment, RejectedStatus,
+    RemovedNode, RetainedCopy, Secret, SecretAssignment, SecretReference, Service, StackManifest,
+    StackRevision, Task, TaskStatusUpdate, VirtualIp, Volume, VolumeBinding, VolumeOperation,
 };
 
 /// Defines the accessors of references that are always set.
@@ -66,6 +66,14 @@ impl Volume {
     /// Returns the node with the current copy, or `None` if there is no current copy.
     pub fn node_id(&self) -> Option<&Id<Node>> {
         Id::non_empty(&self.node_id)
+    }
+}
+
+impl NetworkAttachmentConfig {
+    /// Returns the target of a stored spec, in which the manager has replaced the user's reference
+    /// with the ID. A predefined network keeps its name, which is the ID of no stored network.
+    pub fn network_id(&self) -> &Id<Network> {
+        Id::new(&self.target)
     }
 }
 

@@ -9,6 +9,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use ref_cast::RefCast;
 
@@ -101,6 +102,45 @@ impl<T> Clone for IdBuf<T> {
     }
 }
 
+/// Like [`IdBuf`], but clones share the text. This is for collections that are cloned often.
+pub struct ArcId<T> {
+    kind: PhantomData<fn() -> T>,
+    text: Arc<str>,
+}
+
+impl<T> ArcId<T> {
+    /// Borrows the ID.
+    pub fn as_id(&self) -> &Id<T> {
+        self
+    }
+}
+
+impl<T> From<&Id<T>> for ArcId<T> {
+    fn from(id: &Id<T>) -> Self {
+        Self { kind: PhantomData, text: id.text.into() }
+    }
+}
+
+impl<T> Deref for ArcId<T> {
+    type Target = Id<T>;
+
+    fn deref(&self) -> &Id<T> {
+        Id::new(&self.text)
+    }
+}
+
+impl<T> Borrow<Id<T>> for ArcId<T> {
+    fn borrow(&self) -> &Id<T> {
+        self
+    }
+}
+
+impl<T> Clone for ArcId<T> {
+    fn clone(&self) -> Self {
+        Self { kind: PhantomData, text: Arc::clone(&self.text) }
+    }
+}
+
 impl<T> From<&Id<T>> for String {
     fn from(id: &Id<T>) -> String {
         id.text.to_owned()
@@ -170,6 +210,7 @@ macro_rules! impl_by_text {
 
 impl_by_text!(Id);
 impl_by_text!(IdBuf);
+impl_by_text!(ArcId);
 
 #[cfg(test)]
 mod tests {

@@ -67,6 +67,13 @@ impl From<SystemTime> for UnixTime {
     }
 }
 
+impl From<UnixTime> for SystemTime {
+    /// Clamps a time before the epoch to the epoch.
+    fn from(time: UnixTime) -> Self {
+        SystemTime::UNIX_EPOCH + time.saturating_duration_since(UnixTime::EPOCH)
+    }
+}
+
 impl From<&Timestamp> for UnixTime {
     fn from(time: &Timestamp) -> Self {
         Self(super::to_nanos(time))

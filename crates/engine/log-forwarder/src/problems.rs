@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use crate::LogForwarder;
@@ -29,7 +30,7 @@ impl Check<Arc<LogForwarder>> for LogDelivery {
         &[LOG_DELIVERY_FAILED, LOG_LINES_DROPPED]
     }
 
-    fn check(&self, forwarder: &Arc<LogForwarder>, _now: i64, report: &mut Report) {
+    fn check(&self, forwarder: &Arc<LogForwarder>, _now: UnixTime, report: &mut Report) {
         for (driver, stats) in forwarder.stats() {
             let object = Object::only(&format!("{driver} log forwarding"));
 

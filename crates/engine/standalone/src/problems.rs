@@ -1,5 +1,6 @@
 //! Reports the containers that their restart policy fails to start.
 
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use crate::Containers;
@@ -27,7 +28,7 @@ impl Check<Containers> for FailedStarts {
         &[CONTAINER_START_FAILED, HOST_SHUT_DOWN]
     }
 
-    fn check(&self, containers: &Containers, _now: i64, report: &mut Report) {
+    fn check(&self, containers: &Containers, _now: UnixTime, report: &mut Report) {
         if containers.inner.host_shutdown.is_cancelled() {
             let cause = "'swarmd shutdown' was run, so no container can start";
             let remedy = "unless the host is shutting down, restart swarmd on that node";

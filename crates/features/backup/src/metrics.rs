@@ -2,6 +2,7 @@
 
 use swarm_api::Volume;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_control::metrics::exported;
 use swarm_control::volume::health::{self, Health};
 use swarm_metrics::Metric;
@@ -9,7 +10,7 @@ use swarm_raft_store::View;
 
 use crate::snapshot_upload::snapshot_targets;
 
-pub(crate) fn collect(view: &View, now: i64) -> Vec<Metric> {
+pub(crate) fn collect(view: &View, now: UnixTime) -> Vec<Metric> {
     let labels = ["volume", "operation"];
     let mut states = Vec::new();
     for volume in exported::<Volume>(view) {

@@ -1,6 +1,7 @@
 //! Problems of volume backups and of the uploads of cluster snapshots.
 
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, Volume, VolumeOperationKind, duration};
 use swarm_control::volume::health::{self, Health};
 use swarm_control::volume::problems::VOLUME_UNAVAILABLE;
@@ -21,7 +22,7 @@ impl Check<View> for SnapshotUploads {
         &[SNAPSHOT_UPLOAD_FAILED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         let Some(cluster) = view.cluster() else { return };
         for target in &cluster.backup_targets {
             let error = &target.snapshot_error;
@@ -62,7 +63,7 @@ impl Check<View> for VolumeBackups {
         &[BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_RETENTION_FAILED]
     }
 
-    fn check(&self, view: &View, now: i64, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for volume in view.all::<Volume>() {
             let backups = health::of_backups(volume, now);
             check_operation(volume, VolumeOperationKind::Backup, backups, report);

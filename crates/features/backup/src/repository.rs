@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use swarm_access::error::ApiError;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_control::context::ControlContext;
 use swarm_control::volume::lookup;
 use swarm_control::volume::reported::{sanitize_backup, sanitize_error};
@@ -41,7 +41,7 @@ fn default_node<'v>(
     name: &str,
 ) -> Result<&'v Node, ApiError> {
     if let Some(volume) = view.by_name::<Volume>(name)
-        && let Some(node) = view.get::<Node>(&volume.node_id)
+        && let Some(node) = view.owner_of(volume)
         && node.is_ready()
     {
         return Ok(node);
@@ -77,12 +77,13 @@ pub(crate) async fn read(
         ))
     })?;
 
-    let mut backups: Vec<_> = backups.iter().filter_map(|b| sanitize_backup(b, i64::MAX)).collect();
+    let mut backups: Vec<_> =
+        backups.iter().filter_map(|b| sanitize_backup(b, UnixTime::MAX)).collect();
     backups.sort_by_key(created_at);
     Ok(backups)
 }
 
-/// Returns the time of a backup in nanoseconds since the epoch.
-pub(crate) fn created_at(backup: &Backup) -> i64 {
-    backup.created_at.as_ref().map_or(0, to_nanos)
+/// Returns the time of a backup.
+pub(crate) fn created_at(backup: &Backup) -> UnixTime {
+    backup.created_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from)
 }

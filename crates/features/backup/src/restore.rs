@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
+
 use swarm_control::context::ControlContext;
 use swarm_control::operator;
 use swarm_control::volume::movement::{check_destination, companions};
@@ -48,13 +50,13 @@ pub async fn restore(
     let at_source = format!("volume {source} in target {target}");
     let backup_id = &select_backup(&backups, &request).map_err(|e| e.at(&at_source))?.id;
 
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let operation = VolumeOperation {
         target: target.clone(),
         source_volume: source.clone(),
         backup_id: backup_id.clone(),
         create_only,
-        ..operation::new(&id, VolumeOperationKind::Restore, &node.id, now)
+        ..operation::new(&id, VolumeOperationKind::Restore, node.id(), now)
     };
 
     context
@@ -91,7 +93,7 @@ fn prepare_volume(
         )));
     }
 
-    operation::ensure_idle(&mut volume, context.clock.now_nanos())?;
+    operation::ensure_idle(&mut volume, context.clock.now())?;
 
     let is_created = volume.meta.is_none();
     if is_created && let Some(client) = operator::restricted_client(context.client.as_ref()) {
@@ -146,7 +148,7 @@ fn select_node<'v>(
     preferred.extend(companions(view, &users, name)?.into_iter().map(future_node));
     preferred.extend(view.by_name::<Volume>(source).map(future_node));
     for id in preferred {
-        if let Some(node) = view.get::<Node>(id)
+        if let Some(node) = view.get::<Node>(Id::new(id))
             && check_node(node, volume, &services).is_ok()
         {
             return Ok(node);
@@ -160,7 +162,7 @@ fn select_node<'v>(
         // for all of them keeps them usable.
         candidates.next()
     } else {
-        candidates.min_by_key(|node| view.tasks_by_node(&node.id).count())
+        candidates.min_by_key(|node| view.tasks_by_node(node.id()).count())
     };
     selected.ok_or_else(|| {
         ApiError::Conflict(format!(
@@ -195,7 +197,7 @@ fn select_backup<'b>(
     request: &RestoreVolumeRequest,
 ) -> Result<&'b Backup, ApiError> {
     let prefix = &request.backup_id;
-    let latest = request.at.as_ref().map_or(i64::MAX, to_nanos);
+    let latest = request.at.as_ref().map_or(UnixTime::MAX, UnixTime::from);
     let mut matches = backups
         .iter()
         .rev()

@@ -49,7 +49,7 @@ impl Controller for BackupScheduler {
 
 /// Commits the changes that are due. Returns the time until the next check, or `None` if only a change requires one.
 async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreError> {
-    let now = clock.now_nanos();
+    let now = clock.now();
     let plan = plan::compute(&store.view(), now, &mut id::random_id);
     if !plan.volumes.is_empty() {
         store
@@ -63,7 +63,7 @@ async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreEr
     }
 
     let Some(next_check) = plan.next_check else { return Ok(None) };
-    let delay = Duration::from_nanos(next_check.saturating_sub(now).try_into().unwrap_or(0));
+    let delay = next_check.saturating_duration_since(now);
     Ok(Some(delay.max(MIN_INTERVAL)))
 }
 

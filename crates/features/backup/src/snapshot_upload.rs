@@ -7,7 +7,8 @@ use std::{fs, io};
 
 use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
-use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster, time};
+use swarm_api::time::UnixTime;
+use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -125,7 +126,7 @@ impl SnapshotUploader {
     ) -> Result<(), ApiError> {
         self.replica
             .store()
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
                 let mut targets = cluster.backup_targets.iter_mut();
                 let Some(target) = targets.find(|target| target.name == name && target.url == url)
@@ -212,8 +213,8 @@ pub(crate) fn snapshot_targets(view: &View) -> impl Iterator<Item = &BackupTarge
 /// Returns whether a target has no snapshot, or one that is older than this manager's latest automatic snapshot.
 fn is_due(target: &BackupTarget, latest: Option<&SnapshotFile>) -> bool {
     let Some(uploaded) = &target.last_snapshot else { return true };
-    let saved_at = latest.and_then(|file| file.saved_at.as_ref()).map(time::to_nanos);
-    saved_at > uploaded.created_at.as_ref().map(time::to_nanos)
+    let saved_at = latest.and_then(|file| file.saved_at.as_ref()).map(UnixTime::from);
+    saved_at > uploaded.created_at.as_ref().map(UnixTime::from)
 }
 
 async fn remove_dir(dir: PathBuf) -> io::Result<()> {
@@ -229,12 +230,14 @@ mod tests {
 
     #[test]
     fn upload_is_due_without_a_snapshot_or_after_a_newer_automatic_one() {
-        let file =
-            |at| SnapshotFile { saved_at: Some(time::from_nanos(at)), ..SnapshotFile::default() };
+        let file = |at| SnapshotFile {
+            saved_at: Some(UnixTime::from_nanos(at).into()),
+            ..SnapshotFile::default()
+        };
         let mut target = BackupTarget::default();
         assert!(is_due(&target, None));
         target.last_snapshot =
-            Some(Backup { created_at: Some(time::from_nanos(5)), ..Backup::default() });
+            Some(Backup { created_at: Some(UnixTime::from_nanos(5).into()), ..Backup::default() });
         assert!(!is_due(&target, None));
         assert!(!is_due(&target, Some(&file(4))));
         assert!(is_due(&target, Some(&file(6))));

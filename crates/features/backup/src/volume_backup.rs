@@ -102,14 +102,14 @@ pub async fn back_up(
     }
 
     let id = operation::new_id(context);
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     context
         .write_idempotent(|tx| {
             let view = tx.view().clone();
             let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
             let node = operation::copy_node(&view, &volume)?;
 
-            let mut operation = operation::new(&id, VolumeOperationKind::Backup, &node.id, now);
+            let mut operation = operation::new(&id, VolumeOperationKind::Backup, node.id(), now);
             operation.target = select_target(&view, volume.name(), &request.target)?;
             operation.before.clone_from(&request.before);
 
@@ -137,7 +137,7 @@ pub async fn verify(
     request: VerifyVolumeRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
     let id = operation::new_id(context);
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     context
         .write_idempotent(|tx| {
             let volume = lookup::managed(context, tx.view(), &request.volume)?;
@@ -145,7 +145,7 @@ pub async fn verify(
             let operation = VolumeOperation {
                 target: select_target(tx.view(), volume.name(), &request.target)?,
                 source_volume: volume.name().to_owned(),
-                ..operation::new(&id, VolumeOperationKind::Verify, &node.id, now)
+                ..operation::new(&id, VolumeOperationKind::Verify, node.id(), now)
             };
             operation::start(tx, volume, operation, now)
         })

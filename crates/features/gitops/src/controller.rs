@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::{Secret, Stack, SyncState};
 use swarm_controller::changes::{Signal, affects, wait_for_change};
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -50,7 +51,7 @@ impl Controller for SyncController {
 
     /// A sync that a previous leader did not finish continues immediately.
     fn first_delay(&self, stack_id: &str) -> Duration {
-        let Some(target) = Target::read(&self.store.view(), stack_id) else {
+        let Some(target) = Target::read(&self.store.view(), Id::new(stack_id)) else {
             return Duration::ZERO;
         };
 
@@ -63,7 +64,7 @@ impl Controller for SyncController {
 
     async fn run(&self, stack_id: &str, _: Trigger) -> Result<Next, JobError> {
         let syncer = self.syncer.borrow().clone();
-        let target = Target::read(&self.store.view(), stack_id);
+        let target = Target::read(&self.store.view(), Id::new(stack_id));
         let (Some(syncer), Some(target)) = (syncer, target) else {
             return Ok(Next::after(Self::MIN_RETRY_DELAY));
         };

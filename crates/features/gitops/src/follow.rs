@@ -83,7 +83,7 @@ pub async fn unfollow(
             let (stored, _) = find(tx.view(), &request.stack)?;
             let stack = Stack { follow: None, ..stored.clone() };
             if stack.revisions.is_empty() {
-                tx.remove::<Stack>(&stack.id)?;
+                tx.remove::<Stack>(stack.id())?;
             } else {
                 tx.update(stack)?;
             }

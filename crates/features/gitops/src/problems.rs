@@ -2,6 +2,7 @@
 
 use swarm_api::gitops::short_commit;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, FollowStatus, Stack, SyncState};
 use swarm_control::stack::drift::has_drifted;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -41,7 +42,7 @@ impl Check<View> for FollowedStacks {
         &[COMMIT_FAILED, SYNC_FAILED, EARLIER_SYNC_FAILED, FOLLOW_SUSPENDED, STACK_DRIFTED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for stack in view.all::<Stack>() {
             let Some(status) = stack.follow.as_ref().and_then(|follow| follow.status.as_ref())
             else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::trust::ViolationReason;
 use swarm_api::{Service, UpdateState};
 use swarm_client::build::BuildRestriction;
@@ -183,7 +183,7 @@ impl Run<'_> {
         }
 
         // A repair would repeat the update that was rolled back, at every poll.
-        let applied_at = status.applied_at.as_ref().map_or(0, to_nanos);
+        let applied_at = status.applied_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
         let services = list_services(&self.client, name).await.map_err(Failure::Status)?;
         Ok(!services.iter().any(|service| is_rolled_back_since(service, applied_at)))
     }
@@ -248,11 +248,11 @@ impl Run<'_> {
     }
 }
 
-fn is_rolled_back_since(service: &Service, time: i64) -> bool {
+fn is_rolled_back_since(service: &Service, time: UnixTime) -> bool {
     let is_rollback = matches!(
         service.update_state(),
         UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
     );
     let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
-    is_rollback && completed_at.is_none_or(|end| to_nanos(&end) > time)
+    is_rollback && completed_at.is_none_or(|end| UnixTime::from(&end) > time)
 }

@@ -1,5 +1,6 @@
 //! The stored state that one sync works with.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{ApiClient, FollowSpec, FollowStatus, Secret, Stack, StackFollow, SyncState};
 use swarm_raft_store::View;
@@ -17,7 +18,7 @@ pub struct Target {
 
 impl Target {
     /// Returns the stack with this ID, unless it is not followed or is suspended.
-    pub fn read(view: &View, stack_id: &str) -> Option<Self> {
+    pub fn read(view: &View, stack_id: &Id<Stack>) -> Option<Self> {
         let stack = view.get::<Stack>(stack_id)?;
         let follow = active_follow(stack)?.clone();
         Some(Self {

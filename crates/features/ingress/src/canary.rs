@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::id::Id;
 use swarm_api::{CanaryStatus, CanaryVerdict, Service, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -47,7 +48,7 @@ impl CanaryStatuses {
         };
 
         let running_tasks = view
-            .tasks_by_service(&service.id)
+            .tasks_by_service(service.id())
             .filter(|task| task.canary && task.should_run() && task.state() == TaskState::Running)
             .count();
         let paused = service.is_update_paused();
@@ -103,7 +104,8 @@ impl Controller for CanaryAnalyzer {
 
     fn inputs(&self, view: &View) -> Jobs<()> {
         // A release that has ended has no job that could remove its state.
-        let has_release = |id: &str| view.get::<Service>(id).is_some_and(|s| s.canary.is_some());
+        let has_release =
+            |id: &str| view.get::<Service>(Id::new(id)).is_some_and(|s| s.canary.is_some());
         self.measurements.lock().retain(|id, _| has_release(id));
         self.statuses.0.lock().retain(|id, _| has_release(id));
 
@@ -111,7 +113,8 @@ impl Controller for CanaryAnalyzer {
         releases.map(|service| (service.id.clone(), ())).collect()
     }
 
-    async fn run(&self, id: &str, (): ()) -> Result<Next, JobError> {
+    async fn run(&self, key: &str, (): ()) -> Result<Next, JobError> {
+        let id = Id::new(key);
         let view = self.store.view();
         // A paused release waits for a user, but is still measured, and can still fail.
         if let Some(service) = view.get::<Service>(id)
@@ -156,12 +159,12 @@ impl CanaryAnalyzer {
         }
         let elapsed = now - measurement.full_share_at.unwrap_or(measurement.started_at);
 
-        let comparison = analysis::compare(config, &self.traffic.canary_counts(&service.id, step));
+        let comparison = analysis::compare(config, &self.traffic.canary_counts(service.id(), step));
         let progress = Progress { elapsed, has_full_share, is_repeated: measurement.is_repeated };
         let decision = step::decide(config, &comparison, progress);
         if decision.repeat {
             *measurement = Measurement { is_repeated: true, ..fresh };
-            self.traffic.reset_canary_counts(&service.id);
+            self.traffic.reset_canary_counts(service.id());
         }
 
         let stable = analysis::summary(&comparison.total.stable);
@@ -189,12 +192,12 @@ impl CanaryAnalyzer {
     /// Stores the verdict unless the release has moved on.
     async fn store_verdict(
         &self,
-        id: &str,
+        id: &Id<Service>,
         step: StepId,
         verdict: CanaryVerdict,
         reason: &str,
     ) -> Result<(), StoreError> {
-        let write = self.store.transact(self.clock.now_nanos(), |tx| {
+        let write = self.store.transact(self.clock.now(), |tx| {
             let service = tx.view().get::<Service>(id).filter(|s| StepId::of(s) == Some(step));
             let Some(mut service) = service.cloned() else { return Ok(()) };
             let Some(state) = service.canary.as_mut().filter(|state| state.verdict.is_none())

@@ -2,18 +2,19 @@
 
 use swarm_api::canary::traffic_split;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{Certificate, Service};
 use swarm_control::metrics::{MAX_SERVICES, exported};
 use swarm_metrics::Metric;
 use swarm_raft_store::View;
 
-pub(crate) fn collect(view: &View, now: i64) -> Vec<Metric> {
+pub(crate) fn collect(view: &View, now: UnixTime) -> Vec<Metric> {
     let mut metrics = certificates(view, now);
     metrics.extend(canary_releases(view));
     metrics
 }
 
-fn certificates(view: &View, now: i64) -> Vec<Metric> {
+fn certificates(view: &View, now: UnixTime) -> Vec<Metric> {
     let mut expiry = Vec::new();
     let mut failures = Vec::new();
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Certificate, Cluster, HttpBackend, HttpRoute, Node, RouteEndpoint, RouteState, RouteStatus,
     Service, Task, certificate,
@@ -46,7 +47,12 @@ impl<'a> Inspector<'a> {
         Some(format!("forward auth denies all requests: {error}"))
     }
 
-    fn statuses(&self, service: &Service, now: i64, include_endpoints: bool) -> Vec<RouteStatus> {
+    fn statuses(
+        &self,
+        service: &Service,
+        now: UnixTime,
+        include_endpoints: bool,
+    ) -> Vec<RouteStatus> {
         let routes = effective_routes(service);
         if routes.is_empty() {
             return Vec::new();
@@ -89,11 +95,11 @@ impl<'a> Inspector<'a> {
     }
 
     fn endpoint(&self, backend: &HttpBackend) -> Option<RouteEndpoint> {
-        let task = self.view.get::<Task>(&backend.task_id)?;
+        let task = self.view.get::<Task>(backend.task_id())?;
         Some(RouteEndpoint {
             task_id: task.id.clone(),
             task_name: task.slot_name(),
-            node_name: self.view.get::<Node>(&task.node_id).map_or("", Node::hostname).to_owned(),
+            node_name: self.view.node_of(task).map_or("", Node::hostname).to_owned(),
             address: backend.address.clone(),
             canary: task.canary,
         })
@@ -174,7 +180,7 @@ pub async fn list(
     request: ListRoutesRequest,
 ) -> Result<ListRoutesResponse, ApiError> {
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let inspector = Inspector::new(&view);
     let of_proxies = proxy_warnings(&view);
 

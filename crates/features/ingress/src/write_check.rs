@@ -22,7 +22,7 @@ impl WriteCheck for IngressRules {
 
     fn validate(&self, context: &ControlContext, tx: &Transaction) -> Result<(), ApiError> {
         canary::admission::check(tx)?;
-        certificate::check_writes(tx, context.clock.now_nanos())
+        certificate::check_writes(tx, context.clock.now())
     }
 
     fn service_warnings(&self, view: &View, service: &Service) -> Vec<String> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
@@ -61,7 +62,8 @@ impl Controller for Delivery {
             .collect()
     }
 
-    async fn run(&self, id: &str, notification: Notification) -> Result<Next, JobError> {
+    async fn run(&self, key: &str, notification: Notification) -> Result<Next, JobError> {
+        let id = Id::new(key);
         let target = self.store.view().get::<NotificationTarget>(id).cloned();
         let Some(target) = target.filter(|target| target.pending.contains(&notification)) else {
             return Ok(Next::after(Self::MIN_RETRY_DELAY));
@@ -69,7 +71,7 @@ impl Controller for Delivery {
 
         let result = self.sender.send(&target, &notification).await;
 
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         let write = self.store.transact(now, |tx| {
             let Some(stored) = tx.view().get::<NotificationTarget>(id) else { return Ok(()) };
             match with_result(stored, &notification, &result, now) {
@@ -91,19 +93,20 @@ fn with_result(
     stored: &NotificationTarget,
     notification: &Notification,
     result: &Result<(), SendError>,
-    now: i64,
+    now: UnixTime,
 ) -> Option<NotificationTarget> {
-    let age = now.saturating_sub(notification.created_at.as_ref().map_or(0, to_nanos));
+    let age = now.saturating_duration_since(
+        notification.created_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from),
+    );
     let is_test = notification.event() == EventType::Test;
-    let is_retried =
-        matches!(result, Err(SendError::Unavailable(_))) && !is_test && age < nanos(MAX_AGE);
+    let is_retried = matches!(result, Err(SendError::Unavailable(_))) && !is_test && age < MAX_AGE;
 
     let mut target = stored.clone();
     match result {
         Ok(()) => {
             target.error.clear();
             target.delivered += 1;
-            target.last_delivered_at = Some(from_nanos(now));
+            target.last_delivered_at = Some(now.into());
         }
         Err(error) => {
             target.error = sanitize::error_message(error);

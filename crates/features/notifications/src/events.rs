@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use swarm_api::time::UnixTime;
 use swarm_api::{AuditBatch, Node, Notification, Task};
 use swarm_control::service::problems::CRASH_LOOP_FAILURES;
 use swarm_problem::{CHECK_FAILED, Checks, Depth, Problem};
@@ -23,7 +24,7 @@ pub(crate) struct Events {
 
 impl Events {
     /// Runs the checks. Takes time linear in the number of tasks.
-    pub async fn find(checks: &Checks<View>, view: &View, now: i64) -> Self {
+    pub async fn find(checks: &Checks<View>, view: &View, now: UnixTime) -> Self {
         Self::of(checks.notifying().run(view, now, Depth::Checks).await.problems)
     }
 

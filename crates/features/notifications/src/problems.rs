@@ -2,6 +2,7 @@
 
 use swarm_api::NotificationTarget;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -18,7 +19,7 @@ impl Check<View> for Deliveries {
         &[NOTIFICATION_FAILED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for target in view.all::<NotificationTarget>().filter(|target| !target.error.is_empty()) {
             let name = target.name();
             let cause = format!("the last delivery failed: {}", target.error);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_api::limits::MAX_PENDING_NOTIFICATIONS;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Notification, NotificationTarget, id};
 use swarm_controller::changes::{Tasks, affects};
 use swarm_controller::clock::Clock;
@@ -47,12 +47,12 @@ impl Controller for Detector {
         let started = Instant::now();
         let view = self.store.view();
         let version = view.version();
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         let events = Events::find(&self.checks, &view, now).await;
         drop(view);
         let pause = (started.elapsed() * IDLE_RATIO).clamp(MIN_INTERVAL, MAX_INTERVAL);
 
-        store_events(&self.store, &events, version, self.clock.now_nanos()).await?;
+        store_events(&self.store, &events, version, self.clock.now()).await?;
 
         // A check that failed may hide an event, and a quiet cluster causes no other run.
         let delay = if events.is_complete { RESCAN_INTERVAL } else { MAX_INTERVAL };
@@ -65,7 +65,7 @@ async fn store_events(
     store: &Store,
     events: &Events,
     version: u64,
-    now: i64,
+    now: UnixTime,
 ) -> Result<(), StoreError> {
     let write = store.transact(now, |tx| {
         // A target that was created after the scan knows newer events, which must not be
@@ -82,7 +82,11 @@ async fn store_events(
 }
 
 /// Returns the target with the new events queued, or `None` if it is up to date. A full queue drops its oldest entries.
-fn enqueue(target: &NotificationTarget, events: &Events, now: i64) -> Option<NotificationTarget> {
+fn enqueue(
+    target: &NotificationTarget,
+    events: &Events,
+    now: UnixTime,
+) -> Option<NotificationTarget> {
     let fingerprints = events.fingerprints(&target.known_events);
     if target.known_events == fingerprints {
         return None;
@@ -94,7 +98,7 @@ fn enqueue(target: &NotificationTarget, events: &Events, now: i64) -> Option<Not
         if is_selected && target.known_events.binary_search(fingerprint).is_err() {
             target.pending.push(Notification {
                 id: id::random_id(),
-                created_at: Some(from_nanos(now)),
+                created_at: Some(now.into()),
                 ..notification.clone()
             });
         }

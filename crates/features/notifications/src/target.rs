@@ -25,7 +25,7 @@ pub(crate) async fn create(
 
     // Problems that began before the target existed are not sent.
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     target.known_events = Events::find(checks, &view, now).await.fingerprints(&[]);
 
     let name = target.name();
@@ -90,7 +90,7 @@ pub(crate) async fn remove(
     request: RemoveNotificationTargetRequest,
 ) -> Result<RemoveNotificationTargetResponse, ApiError> {
     let commit = context.write_idempotent(|tx| {
-        let id = tx.view().resolve::<NotificationTarget>(&request.target)?.id.clone();
+        let id = tx.view().resolve::<NotificationTarget>(&request.target)?.id().to_owned();
         Ok(tx.remove::<NotificationTarget>(&id)?)
     });
     commit.await.map(|_| RemoveNotificationTargetResponse {})
@@ -114,7 +114,7 @@ pub(crate) async fn test(
         let notification = Notification {
             id: id.clone(),
             event: EventType::Test.into(),
-            created_at: Some(time::from_nanos(context.clock.now_nanos())),
+            created_at: Some(context.clock.now().into()),
             kind: NotificationTarget::NOUN.into(),
             name: target.name().into(),
             stack: String::new(),

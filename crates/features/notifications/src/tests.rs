@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_control::ControlContext;
 use swarm_control::testing::*;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -58,7 +60,7 @@ impl Check<View> for FailedBackups {
         &[BACKUP_FAILED]
     }
 
-    fn check(&self, view: &View, _: i64, report: &mut Report) {
+    fn check(&self, view: &View, _: UnixTime, report: &mut Report) {
         for volume in view.all::<Volume>() {
             let cause =
                 format!("the last backup failed: {}", volume.backup.as_ref().unwrap().error);
@@ -109,11 +111,11 @@ async fn target(context: &ControlContext) -> NotificationTarget {
 
 async fn set_node(context: &ControlContext, id: &str, state: NodeState) {
     let status = Some(NodeStatus { state: state.into(), ..Default::default() });
-    let write = |tx: &mut Transaction| match tx.view().get::<Node>(id).cloned() {
+    let write = |tx: &mut Transaction| match tx.view().get::<Node>(Id::new(id)).cloned() {
         Some(node) => tx.update(Node { status: status.clone(), ..node }),
         None => tx.create(Node { id: id.into(), status: status.clone(), ..Default::default() }),
     };
-    context.store.transact(0, write).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, write).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,7 +148,10 @@ async fn outage_is_retried_with_backoff_and_rejection_is_not() {
     set_node(&context, "w1", NodeState::NodeDown).await;
     sleep(SETTLE).await;
     assert_eq!(receiver.take_names().len(), 10);
-    assert_eq!(crate::problems::Deliveries.problems(&context.store.view(), 0).len(), 1);
+    assert_eq!(
+        crate::problems::Deliveries.problems(&context.store.view(), UnixTime::EPOCH).len(),
+        1
+    );
     let request = TestNotificationTargetRequest { target: "ops".into() };
     let error = target::test(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), "failed to notify ops: connection refused");
@@ -173,7 +178,7 @@ async fn only_selected_events_are_sent() {
     let backup = Some(BackupStatus { error: "no space\nleft".into(), ..Default::default() });
     let volume =
         Volume { id: "v".into(), annotations: annotations("db"), backup, ..Default::default() };
-    context.store.transact(0, |tx| tx.create(volume.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(volume.clone())).await.unwrap();
     sleep(SETTLE).await;
     let summaries: Vec<String> =
         receiver.attempts.lock().iter().map(Notification::summary).collect();

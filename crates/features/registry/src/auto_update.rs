@@ -10,9 +10,9 @@ use futures::future::BoxFuture;
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
 use swarm_api::auto_update::{self, AutoUpdateError, TagVersion};
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::sanitize;
-use swarm_api::time::from_nanos;
 use swarm_api::{AuditEvent, AutoUpdate, Node, Platform, Service};
 use swarm_control::ControlContext;
 use swarm_control::image_query::ImageQuery;
@@ -86,7 +86,7 @@ impl Check {
     }
 
     /// Returns the service `id` unless it has changed since the check started.
-    fn unchanged_service(&self, view: &View, id: &str) -> Option<Service> {
+    fn unchanged_service(&self, view: &View, id: &Id<Service>) -> Option<Service> {
         view.get::<Service>(id).filter(|service| Self::new(service).as_ref() == Some(self)).cloned()
     }
 }
@@ -126,7 +126,8 @@ impl Controller for ImageUpdater {
             .collect()
     }
 
-    async fn run(&self, id: &str, check: Check) -> Result<Next, JobError> {
+    async fn run(&self, key: &str, check: Check) -> Result<Next, JobError> {
+        let id = Id::new(key);
         let period = check.policy.period();
 
         let mut found = self.find_image_in_time(&check).await;
@@ -146,7 +147,7 @@ impl Controller for ImageUpdater {
 }
 
 impl ImageUpdater {
-    fn has_failed(&self, id: &str) -> bool {
+    fn has_failed(&self, id: &Id<Service>) -> bool {
         self.context.store.view().get::<Service>(id).and_then(Service::auto_update_error).is_some()
     }
 
@@ -193,7 +194,7 @@ impl ImageUpdater {
     /// Stores the result of a check, unless the service changed in the meantime.
     async fn commit(
         &self,
-        id: &str,
+        id: &Id<Service>,
         check: &Check,
         found: Result<Option<NewImage>, CheckError>,
     ) -> Result<(), ApiError> {
@@ -206,7 +207,7 @@ impl ImageUpdater {
         let write = self.context.write(|tx| {
             let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
             let name = service.name().to_owned();
-            let now = self.context.clock.now_nanos();
+            let now = self.context.clock.now();
             let updated =
                 update_image(&self.context, tx.view(), service, &image, platforms.clone(), now)?;
             tx.update(updated)?;
@@ -227,9 +228,10 @@ impl ImageUpdater {
 
     fn audit(&self, service_name: &str, image: &str) {
         let view = self.context.store.view();
-        let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
+        let node =
+            view.get::<Node>(Id::new(&self.node_id)).map_or(&*self.node_id, Node::trusted_name);
         self.recorder.record(AuditEvent {
-            timestamp: Some(from_nanos(self.context.clock.now_nanos())),
+            timestamp: Some(self.context.clock.now().into()),
             user: "system:auto-update".into(),
             action: "update_service".into(),
             object: format!("service {service_name} to {image}"),
@@ -242,14 +244,14 @@ impl ImageUpdater {
     /// Stores the error of a check, which is empty after a success, and the image that the trust policy rejected.
     async fn store_error(
         &self,
-        id: &str,
+        id: &Id<Service>,
         check: &Check,
         mut error: String,
         rejected_image: &str,
     ) -> Result<(), ApiError> {
         sanitize::truncate_middle(&mut error, MAX_ERROR_LEN);
 
-        let write = self.context.store.transact(self.context.clock.now_nanos(), |tx| {
+        let write = self.context.store.transact(self.context.clock.now(), |tx| {
             let Some(mut service) = check.unchanged_service(tx.view(), id) else { return Ok(()) };
             let status = service.auto_update_status.get_or_insert_default();
             if status.error != error || status.rejected_image != rejected_image {

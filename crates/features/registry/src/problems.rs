@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_api::stack::REGISTRY_NAME;
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, Service};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -37,7 +37,7 @@ impl Check<View> for Registries {
         &[REGISTRY_MISSING, REGISTRY_CERTIFICATE_EXPIRING, REGISTRY_GC_FAILED]
     }
 
-    fn check(&self, view: &View, now: i64, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         let Some(cluster) = view.cluster() else { return };
         check_instances(cluster, |name| view.by_name::<Service>(name).is_none(), now, report);
 
@@ -56,11 +56,11 @@ impl Check<View> for Registries {
 fn check_instances(
     cluster: &Cluster,
     is_missing: impl Fn(&str) -> bool,
-    now: i64,
+    now: UnixTime,
     report: &mut Report,
 ) {
     if let Some(registry) = &cluster.registry {
-        let expires_at = registry.certificate_expires_at.as_ref().map(to_nanos);
+        let expires_at = registry.certificate_expires_at.as_ref().map(UnixTime::from);
         if is_missing(REGISTRY_NAME) {
             // Only a registry that the managers have adopted has an expiry time.
             let remedy = match expires_at {
@@ -71,7 +71,7 @@ fn check_instances(
             report.add(&REGISTRY_MISSING, Object::only("registry"), cause, remedy);
         }
 
-        if expires_at.is_some_and(|at| at < now + nanos(EXPIRY_WARNING)) {
+        if expires_at.is_some_and(|at| at < now + EXPIRY_WARNING) {
             let cause = "the certificate has expired or expires within 30 days";
             report.add(&REGISTRY_CERTIFICATE_EXPIRING, Object::only("registry"), cause, SEE_LOG);
         }
@@ -86,14 +86,14 @@ fn check_instances(
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::time::from_nanos;
+
     use swarm_api::{ClusterRegistry, RegistryCache};
 
     use super::*;
 
     #[test]
     fn reports_missing_services_and_expiring_certificate() {
-        let certificate_expires_at = Some(from_nanos(nanos(EXPIRY_WARNING)));
+        let certificate_expires_at = Some((UnixTime::EPOCH + EXPIRY_WARNING).into());
         let cluster = Cluster {
             registry: Some(ClusterRegistry { certificate_expires_at, ..Default::default() }),
             registry_caches: vec![RegistryCache::default()],
@@ -105,8 +105,8 @@ mod tests {
             report.problems.into_iter().map(|problem| problem.code).collect::<Vec<_>>()
         };
 
-        assert!(codes(false, 0).is_empty());
-        assert_eq!(codes(true, 0), [REGISTRY_MISSING.code; 2]);
-        assert_eq!(codes(false, 1), [REGISTRY_CERTIFICATE_EXPIRING.code]);
+        assert!(codes(false, UnixTime::EPOCH).is_empty());
+        assert_eq!(codes(true, UnixTime::EPOCH), [REGISTRY_MISSING.code; 2]);
+        assert_eq!(codes(false, UnixTime::from_nanos(1)), [REGISTRY_CERTIFICATE_EXPIRING.code]);
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use swarm_api::id::Id;
 use swarm_api::{Cluster, Node, ScannerConfig, ScannerFile};
 use swarm_controller::changes::{Signal, affects, wait_for_change};
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -73,7 +74,9 @@ impl Controller for FileReplication {
         let view = &self.scanner.replica.store().view();
 
         // A manager that is still loading or joining does not know which files are in use.
-        if view.cluster().is_none() || !has_current_state(&leadership, &self.scanner.node_id) {
+        if view.cluster().is_none()
+            || !has_current_state(&leadership, Id::new(&self.scanner.node_id))
+        {
             return Jobs::none();
         }
 
@@ -125,7 +128,7 @@ impl FileReplication {
     async fn copy_from_any(&self, digest: &str) -> Result<(), Status> {
         let mut result = Err(Status::not_found(format!("no other manager has {digest}")));
         for member in self.scanner.members() {
-            if member.node_id == self.scanner.node_id {
+            if member.node_id.as_str() == self.scanner.node_id {
                 continue;
             }
 
@@ -224,7 +227,7 @@ impl ClusterScanner {
     }
 
     async fn files_of(&self, member: &Member) -> Option<Vec<String>> {
-        if member.node_id == self.node_id {
+        if member.node_id.as_str() == self.node_id {
             return self.host.list_files().await.ok();
         }
         self.watch(member, FileSet::Scanner).await.ok().map(|(names, _)| names)
@@ -282,7 +285,7 @@ fn timed_out(member: &Member) -> Status {
 
 /// Returns whether files may be deleted. Until an election, a restarted manager may lack the last committed entries, and
 /// would delete the only copy of a database that they activate. A follower can copy it from the leader again.
-fn has_current_state(state: &Leadership, node_id: &str) -> bool {
+fn has_current_state(state: &Leadership, node_id: &Id<Node>) -> bool {
     state.is_leader || state.leader.as_ref().is_some_and(|leader| leader.node_id != node_id)
 }
 

@@ -25,7 +25,7 @@ pub async fn create(
         .write_idempotent(|tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let keys = &mut cluster.trust_policy.get_or_insert_default().keys;
-            let created_at = Some(time::timestamp(context.clock.now()));
+            let created_at = Some(context.clock.now().into());
             keys.push(TrustKey { created_at, ..new_key(keys, &request, &material)? });
             keys.sort_by(|a, b| a.name.cmp(&b.name));
 

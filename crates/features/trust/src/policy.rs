@@ -40,7 +40,7 @@ pub async fn add_rule(
             insert(&mut cluster, rule.clone(), request.replace)?;
             if let Some(root) = &request.trusted_root {
                 let policy = cluster.trust_policy.get_or_insert_default();
-                policy.set_trusted_root(root, context.clock.now_nanos());
+                policy.set_trusted_root(root, context.clock.now().as_nanos());
             }
             Ok(tx.update(cluster)?)
         })

@@ -202,12 +202,12 @@ pub async fn write_batch(
     dropped: u64,
 ) -> Result<(), StoreError> {
     let view = store.view();
-    let now = clock.now_nanos();
+    let now = clock.now();
     // Compute the eviction outside the transaction, which blocks all other writers.
     let eviction = Eviction::plan(&view, now, events);
 
     // The ID encodes the time, so batches are stored in chronological order.
-    let id = id::base36(u128::try_from(now).unwrap_or(0), id::ID_LEN);
+    let id = id::base36(u128::try_from(now.as_nanos()).unwrap_or(0), id::ID_LEN);
     let batch = AuditBatch { id, events: events.to_vec(), dropped, ..AuditBatch::default() };
 
     store
@@ -218,7 +218,7 @@ pub async fn write_batch(
                 }
             }
             for batch in &eviction.trimmed {
-                if tx.view().get::<AuditBatch>(&batch.id).is_some() {
+                if tx.view().get::<AuditBatch>(batch.id()).is_some() {
                     tx.update(batch.clone())?;
                 }
             }

@@ -4,6 +4,7 @@
 //! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for forwarded requests,
 //! by the proxy. Object-level authorization for operators is handled in `control`.
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
@@ -83,7 +84,7 @@ impl Authorizer {
         }
 
         let origin = self.recorder.caller_event(&self.store.view(), request.extensions());
-        let event = self.recorder.begin(request, origin, self.clock.now_nanos());
+        let event = self.recorder.begin(request, origin, self.clock.now());
         match result {
             Ok(()) => Ok(Some(event)),
             Err(denial) => {
@@ -94,7 +95,7 @@ impl Authorizer {
     }
 
     /// Returns a description of the node's version if the node does not support all of this manager's features.
-    pub fn older_release(&self, node_id: &str) -> Option<String> {
+    pub fn older_release(&self, node_id: &Id<Node>) -> Option<String> {
         let view = self.store.view();
         view.get::<Node>(node_id)
             .filter(|node| !node.supports_all_features())
@@ -125,9 +126,9 @@ pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<Api
 }
 
 /// Returns the ID of the node that sent an authorized request.
-pub fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
+pub fn calling_node<T>(request: &Request<T>) -> Result<IdBuf<Node>, Status> {
     match request.extensions().get::<Caller>() {
-        Some(Caller::Node { node_id, .. }) => Ok(node_id.clone()),
+        Some(Caller::Node { node_id, .. }) => Ok(IdBuf::new(node_id)),
         Some(Caller::Local | Caller::Client { .. }) => Err(Status::invalid_argument(
             "the request does not specify a node and was not sent by one",
         )),
@@ -156,7 +157,7 @@ fn authorize(
         Caller::Client { .. } => {
             return Err(Status::permission_denied("this call is restricted to swarm nodes"));
         }
-        Caller::Node { node_id, role, cluster_id } => (node_id, *role, cluster_id),
+        Caller::Node { node_id, role, cluster_id } => (Id::new(node_id), *role, cluster_id),
     };
 
     if caller_cluster_id != local_cluster_id {
@@ -165,7 +166,7 @@ fn authorize(
         )));
     }
     if is_removed(view, node_id) {
-        return Err(ApiError::NodeRemoved(node_id.clone()).into());
+        return Err(ApiError::NodeRemoved(node_id.into()).into());
     }
 
     let is_authorized = match required {
@@ -200,7 +201,7 @@ fn authorize_local(required: RequiredRole) -> Result<(), Status> {
 }
 
 /// Denies nodes that are not in the store, because a certificate can outlive its node's removal record.
-fn authorize_member(view: &View, node_id: &str) -> Result<(), Status> {
+fn authorize_member(view: &View, node_id: &Id<Node>) -> Result<(), Status> {
     if view.get::<Node>(node_id).is_some() || view.cluster().is_none() {
         Ok(())
     } else {
@@ -211,13 +212,13 @@ fn authorize_member(view: &View, node_id: &str) -> Result<(), Status> {
 }
 
 /// Returns whether the node was removed and its certificate revoked.
-pub fn is_removed(view: &View, node_id: &str) -> bool {
-    view.cluster().is_some_and(|c| c.removed_nodes.iter().any(|r| r.node_id == node_id))
+pub fn is_removed(view: &View, node_id: &Id<Node>) -> bool {
+    view.cluster().is_some_and(|c| c.removed_nodes.iter().any(|r| r.node_id() == node_id))
 }
 
 /// Returns whether the node is stored as a manager; a demoted node may still hold a manager certificate. If the store is
 /// empty, the certificate is sufficient.
-fn is_manager(view: &View, node_id: &str) -> bool {
+fn is_manager(view: &View, node_id: &Id<Node>) -> bool {
     match view.get::<Node>(node_id) {
         Some(node) => node.role() == NodeRole::Manager,
         None => view.cluster().is_none(),
@@ -226,7 +227,7 @@ fn is_manager(view: &View, node_id: &str) -> bool {
 
 /// Returns whether the node is stored as a former manager. This is not the negation of [`is_manager`]: a node that is
 /// missing or stored as a worker may have been promoted since.
-pub fn is_demoted(view: &View, node_id: &str) -> bool {
+pub fn is_demoted(view: &View, node_id: &Id<Node>) -> bool {
     view.get::<Node>(node_id).is_some_and(|n| n.was_manager && n.role() == NodeRole::Worker)
 }
 

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{ManagerStatus, Node, NodeRole, Reachability};
 use swarm_disk::InsufficientSpace;
 use swarm_raft_store::{Member, MemberState, Replica, StoreError};
@@ -43,7 +44,7 @@ impl Managers {
     }
 
     /// Removes the node's Raft member, if any. Leader only.
-    pub async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
+    pub async fn remove_member(&self, node_id: &Id<Node>) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         if !replica.members().iter().any(|m| m.member.node_id == node_id) {
             return Ok(());
@@ -89,13 +90,13 @@ impl Managers {
     }
 
     /// Returns the manager statuses by node ID, for API responses.
-    pub fn statuses(&self) -> BTreeMap<String, ManagerStatus> {
+    pub fn statuses(&self) -> BTreeMap<IdBuf<Node>, ManagerStatus> {
         statuses(self.members())
     }
 }
 
 /// Converts member states to manager statuses by node ID.
-pub fn statuses(members: Vec<MemberState>) -> BTreeMap<String, ManagerStatus> {
+pub fn statuses(members: Vec<MemberState>) -> BTreeMap<IdBuf<Node>, ManagerStatus> {
     members.into_iter().map(|m| (m.member.node_id.clone(), manager_status(m))).collect()
 }
 
@@ -115,7 +116,7 @@ fn member_state(node: Node) -> Option<MemberState> {
     let reachability = status.reachability();
 
     Some(MemberState {
-        member: Member { raft_id: status.raft_id, node_id: node.id, addr: status.addr },
+        member: Member { raft_id: status.raft_id, node_id: IdBuf::new(node.id), addr: status.addr },
         is_voter: reachability != Reachability::Unknown,
         reachable: reachability == Reachability::Reachable,
         is_leader: status.leader,

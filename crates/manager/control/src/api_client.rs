@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
-use swarm_api::time::{timestamp, to_nanos, to_std};
+use swarm_api::time::{UnixTime, timestamp, to_std};
 use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
 use swarm_raft_store::Transaction;
@@ -43,7 +43,7 @@ pub async fn create(
     check_image_patterns(&request)?;
 
     let id = context.nth_new_id(0);
-    let now = context.clock.now();
+    let now = context.clock.system_time();
     let added = context.write_idempotent(|tx| add_client(tx, &id, &request, validity, now)).await?;
     if let Some(response) = added {
         return Ok(response);
@@ -184,7 +184,7 @@ fn issue_certificate(
 }
 
 fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
-    client.expires_at.as_ref().is_some_and(|end| to_nanos(end) <= time::unix_nanos(now))
+    client.expires_at.as_ref().is_some_and(|end| UnixTime::from(end) <= UnixTime::from(now))
 }
 
 /// Removes the client with the given ID or name, which revokes its certificate.

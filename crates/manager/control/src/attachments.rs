@@ -4,6 +4,7 @@
 use prost::Message;
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{ContainerAttachment, Driver, Network, Node, NodeRole, name};
 use swarm_controller::clock::Clock;
@@ -50,7 +51,7 @@ impl AttachmentService {
     /// Stores a node's attachments and allocates addresses for new ones.
     pub(crate) async fn sync(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         request: SyncAttachmentsRequest,
     ) -> Result<SyncAttachmentsResponse, ApiError> {
         let bytes: usize = request.attachments.iter().map(Message::encoded_len).sum();
@@ -77,9 +78,7 @@ impl AttachmentService {
         let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
 
         self.store
-            .transact(self.clock.now_nanos(), |tx| {
-                sync_attachments(tx, connector, node_id, &request)
-            })
+            .transact(self.clock.now(), |tx| sync_attachments(tx, connector, node_id, &request))
             .await
     }
 }
@@ -89,12 +88,11 @@ impl AttachmentService {
 fn sync_attachments(
     tx: &mut Transaction,
     connector: &mut NetworkConnector,
-    node_id: &str,
+    node_id: &Id<Node>,
     request: &SyncAttachmentsRequest,
 ) -> Result<SyncAttachmentsResponse, ApiError> {
     let view = tx.view().clone();
-    let node =
-        view.get::<Node>(node_id).ok_or_else(|| ApiError::NodeRemoved(node_id.to_owned()))?;
+    let node = view.get::<Node>(node_id).ok_or_else(|| ApiError::NodeRemoved(node_id.into()))?;
 
     let version = node.attachments_version;
     if version != request.base_version {
@@ -203,14 +201,14 @@ fn validate_attachment(
 
     // Existing attachments remain valid regardless of later changes to the network.
     let container_id = &attachment.container_id;
-    let is_stored = is_attached(&node.container_attachments, container_id, &attachment.network_id);
-    if is_stored && !is_attached(accepted, container_id, &attachment.network_id) {
+    let is_stored = is_attached(&node.container_attachments, container_id, attachment.network_id());
+    if is_stored && !is_attached(accepted, container_id, attachment.network_id()) {
         return Ok(attachment.clone());
     }
 
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
-    if is_attached(accepted, container_id, &network.id) {
+    if is_attached(accepted, container_id, network.id()) {
         let message =
             format!("container {} is already attached to network {name}", attachment.name);
         return Err(ApiError::AlreadyExists(message));
@@ -233,7 +231,7 @@ fn validate_attachment(
     let other_networks = accepted
         .iter()
         .filter(|other| other.container_id == attachment.container_id)
-        .filter_map(|other| view.get::<Network>(&other.network_id));
+        .filter_map(|other| view.get::<Network>(other.network_id()));
     if let Some((other, subnet, other_subnet)) = find_overlap(network, other_networks) {
         return Err(ApiError::Conflict(format!(
             "container {} cannot attach to both network {name} and network {}: subnets {subnet} \
@@ -246,9 +244,13 @@ fn validate_attachment(
     Ok(ContainerAttachment { network_id: network.id.clone(), ..attachment.clone() })
 }
 
-fn is_attached(attachments: &[ContainerAttachment], container_id: &str, network_id: &str) -> bool {
+fn is_attached(
+    attachments: &[ContainerAttachment],
+    container_id: &str,
+    network_id: &Id<Network>,
+) -> bool {
     attachments.iter().any(|attachment| {
-        attachment.container_id == container_id && attachment.network_id == network_id
+        attachment.container_id == container_id && attachment.network_id() == network_id
     })
 }
 

@@ -4,7 +4,7 @@ use swarm_access::audit::{MAX_BATCH_SIZE, Recorder};
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_ca::Caller;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
@@ -35,7 +35,7 @@ impl audit_server::Audit for AuditService {
     ) -> Result<Response<ReportAuditEventsResponse>, Status> {
         let node_id = calling_node(&request)?;
         let view = self.store.view();
-        let node = view.get::<Node>(&node_id).ok_or(ApiError::NodeRemoved(node_id))?;
+        let node = view.get::<Node>(&node_id).ok_or(ApiError::NodeRemoved(node_id.into()))?;
 
         // A demoted node may still have a manager's certificate.
         let caller = request.extensions().get::<Caller>();
@@ -55,7 +55,7 @@ impl audit_server::Audit for AuditService {
             }
             self.recorder.record_dropped(report.dropped);
         } else {
-            let events = attribute_to_worker(node, report, self.clock.now_nanos());
+            let events = attribute_to_worker(node, report, self.clock.now());
             if !self.recorder.accept_report(&node.id, events) {
                 return Err(Status::resource_exhausted("the audit queue is full: retry later"));
             }
@@ -80,7 +80,7 @@ fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
 fn attribute_to_worker(
     worker: &Node,
     report: ReportAuditEventsRequest,
-    now: i64,
+    now: UnixTime,
 ) -> Vec<AuditEvent> {
     let mut events = report.events;
 
@@ -98,7 +98,7 @@ fn attribute_to_worker(
 }
 
 /// Overwrites the fields of an event that a compromised worker could forge.
-fn attribute_event(worker: &Node, mut event: AuditEvent, now: i64) -> AuditEvent {
+fn attribute_event(worker: &Node, mut event: AuditEvent, now: UnixTime) -> AuditEvent {
     event.node.clear();
     // Client names never contain `@`, so this value would impersonate another node or its root
     // user.
@@ -106,16 +106,16 @@ fn attribute_event(worker: &Node, mut event: AuditEvent, now: i64) -> AuditEvent
         event.user.clear();
     }
 
-    let reported_at = event.timestamp.as_ref().map_or(now, to_nanos);
-    event.timestamp = Some(from_nanos(reported_at.clamp(0, now.max(0))));
+    let reported_at = event.timestamp.as_ref().map_or(now, UnixTime::from);
+    event.timestamp = Some(reported_at.clamp(UnixTime::EPOCH, now.max(UnixTime::EPOCH)).into());
 
     fill_defaults(worker, event)
 }
 
 fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsResponse {
-    let since = request.since.as_ref().map_or(i64::MIN, to_nanos);
+    let since = request.since.as_ref().map_or(UnixTime::from_nanos(i64::MIN), UnixTime::from);
     let is_match = |event: &&AuditEvent| {
-        event.timestamp.as_ref().map_or(0, to_nanos) > since
+        event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from) > since
             && (request.user.is_empty() || event.user == request.user)
             && event.object.contains(&request.object)
     };
@@ -133,6 +133,6 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
     }
 
     // Events reported by workers arrive slightly later than manager events.
-    events.sort_by_key(|event| event.timestamp.as_ref().map_or(0, to_nanos));
+    events.sort_by_key(|event| event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from));
     ListAuditEventsResponse { events, dropped, cursor }
 }

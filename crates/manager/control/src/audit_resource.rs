@@ -1,5 +1,6 @@
 //! Describes the target resource of audited requests: all mutations and all requests that return keys.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Annotations, Node, Service, Volume};
 use swarm_raft_store::View;
@@ -31,7 +32,7 @@ pub fn describe_node(view: &View, reference: &str) -> String {
 
 /// Describes a volume, given its name or full ID.
 pub fn describe_volume(view: &View, reference: &str) -> String {
-    format!("volume {}", view.get::<Volume>(reference).map_or(reference, Volume::name))
+    format!("volume {}", view.get::<Volume>(Id::new(reference)).map_or(reference, Volume::name))
 }
 
 /// Lists the first services that a batch changes.

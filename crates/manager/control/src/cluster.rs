@@ -55,7 +55,7 @@ pub async fn update(
     let cluster = context
         .update_object(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
-            let id = cluster.id.clone();
+            let id = cluster.id().to_owned();
 
             if let Some(spec) = &request.spec {
                 cluster.spec = Some(canonical_spec(spec, cluster.spec.as_ref())?);
@@ -64,7 +64,7 @@ pub async fn update(
             rotate_join_tokens(&mut cluster, &request)?;
             keys::rotate(&mut cluster, &request)?;
             if request.rotate_tunnel_secret {
-                tunnel_secret::rotate(&mut cluster, context.clock.now(), rand::random());
+                tunnel_secret::rotate(&mut cluster, context.clock.system_time(), rand::random());
             }
 
             context.set_expected_version(tx.view(), &mut cluster, request.version);

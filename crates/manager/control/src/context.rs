@@ -9,8 +9,9 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaRead;
 use swarm_access::object_id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::{ApiClient, Cluster, ManagerStatus, id};
+use swarm_api::{ApiClient, Cluster, ManagerStatus, Node, id};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
 use swarm_rpc::request_id;
@@ -36,8 +37,8 @@ pub struct ControlContext {
     pub sops: Option<Arc<dyn Sops>>,
     pub write_checks: WriteChecks,
     pub(crate) statuses: StatusCache,
-    /// The RPC name and request ID. Empty if the client sent no ID.
-    pub(crate) idempotency_key: String,
+    /// The RPC name and request ID. `None` if the client sent no ID.
+    pub(crate) idempotency_key: Option<String>,
     /// Set if this manager is a follower serving the read from its local replica.
     replica_read: Option<ReplicaRead>,
 }
@@ -55,7 +56,7 @@ impl ControlContext {
             sops: None,
             write_checks: WriteChecks::default(),
             statuses: StatusCache::default(),
-            idempotency_key: String::new(),
+            idempotency_key: None,
             replica_read: None,
         }
     }
@@ -67,12 +68,12 @@ impl ControlContext {
         let caller_name = request.extensions().get::<CallerName>();
         let user = caller_name.map(|name| name.0.clone()).unwrap_or_default();
 
-        let mut idempotency_key = String::new();
+        let mut idempotency_key = None;
         let mut retry_key = None;
         if let Some(id) = validated_request_id(request)? {
             let client_id = client.as_ref().map_or("", |client| &client.id);
-            idempotency_key = format!("{rpc_name}/{id}");
-            retry_key = Some(format!("{client_id}/{idempotency_key}"));
+            idempotency_key = Some(format!("{rpc_name}/{id}"));
+            retry_key = Some(format!("{client_id}/{rpc_name}/{id}"));
         }
 
         let mut context = Self { idempotency_key, replica_read, client, user, ..self.clone() };
@@ -109,7 +110,7 @@ impl ControlContext {
     }
 
     /// Returns the leadership and reachability of each manager, keyed by node ID.
-    pub(crate) fn manager_statuses(&self) -> BTreeMap<String, ManagerStatus> {
+    pub(crate) fn manager_statuses(&self) -> BTreeMap<IdBuf<Node>, ManagerStatus> {
         match &self.replica_read {
             Some(read) => BTreeMap::clone(&read.statuses),
             None => self.managers.statuses(),
@@ -118,14 +119,14 @@ impl ControlContext {
 
     /// Returns the ID for the `index`-th object created by this request. The ID is stable across retries.
     pub fn nth_new_id(&self, index: usize) -> String {
-        if self.idempotency_key.is_empty() {
+        let Some(key) = &self.idempotency_key else {
             return id::random_id();
-        }
-        object_id::from_request(format!("{}/{index}", self.idempotency_key).as_bytes())
+        };
+        object_id::from_request(format!("{key}/{index}").as_bytes())
     }
 
     /// Reads back a newly written object, including its version.
-    pub(crate) fn read_back<T: Stored>(&self, id: &str) -> Result<T, ApiError> {
+    pub(crate) fn read_back<T: Stored>(&self, id: &Id<T>) -> Result<T, ApiError> {
         match self.store.view().get::<T>(id) {
             Some(object) => Ok(object.clone()),
             None => Err(ApiError::NotFound(format!("{} {id} was removed concurrently", T::NOUN))),

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::{View, quorum};
 use swarm_rpc::prelude::*;
 use tokio::sync::Semaphore;
@@ -12,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::ControlContext;
 use crate::redact;
-use crate::task::find::{hostname, is_live, service_or_task};
+use crate::task::find::{hostname, is_live, service_or_task, task_hostname};
 
 mod apply;
 mod no_tasks;
@@ -30,7 +32,7 @@ pub async fn explain(
     request: ExplainPlacementRequest,
 ) -> Result<ExplainPlacementResponse, ApiError> {
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let (service, task) = service_or_task(&view, &request.reference)?;
     let nodes = swarm_orchestrator::explain(&view, service, task, now)
         .into_iter()
@@ -39,9 +41,9 @@ pub async fn explain(
 
     let tasks = match task {
         Some(task) => vec![task.clone()],
-        None => explained_tasks(&view, &service.id),
+        None => explained_tasks(&view, service.id()),
     };
-    let last_failure = last_failure(&view, &service.id, &tasks);
+    let last_failure = last_failure(&view, service.id(), &tasks);
     let no_tasks_reason =
         if tasks.is_empty() { no_tasks::reason(&view, service, now) } else { String::new() };
 
@@ -58,7 +60,7 @@ fn node_fit(view: &View, fit: swarm_scheduler::NodeFit) -> NodeFit {
     NodeFit {
         hostname: hostname(view, &fit.node_id),
         has_volumes: fit.has_volumes,
-        node_id: fit.node_id,
+        node_id: fit.node_id.into(),
         failed_filters: fit.failed_filters,
         rank: fit.rank as u64,
         service_tasks: fit.service_tasks as u64,
@@ -68,7 +70,7 @@ fn node_fit(view: &View, fit: swarm_scheduler::NodeFit) -> NodeFit {
 }
 
 /// Returns the current task of each slot, followed by the pending replacements of those tasks.
-fn explained_tasks(view: &View, service_id: &str) -> Vec<Task> {
+fn explained_tasks(view: &View, service_id: &Id<Service>) -> Vec<Task> {
     let current = current_tasks(view, service_id);
     let replacements = view.tasks_by_service(service_id).filter(|task| {
         task.should_run()
@@ -79,7 +81,7 @@ fn explained_tasks(view: &View, service_id: &str) -> Vec<Task> {
 }
 
 /// Returns the error of the latest failed task that any of `tasks` replaces. Empty if all of them have started.
-fn last_failure(view: &View, service_id: &str, tasks: &[Task]) -> String {
+fn last_failure(view: &View, service_id: &Id<Service>, tasks: &[Task]) -> String {
     let retrying_slots: BTreeSet<String> = tasks
         .iter()
         .filter(|task| task.consecutive_failures > 0 && task.state() < TaskState::Running)
@@ -116,16 +118,16 @@ pub async fn simulate(
     }
 
     if let Affected::Node(id) = &affected
-        && !has_quorum_without(&before, id)
+        && !has_quorum_without(&before, Id::new(id))
     {
-        return Ok(quorum_loss_response(&before, id));
+        return Ok(quorum_loss_response(&before, Id::new(id)));
     }
 
     // Acquiring fails only if the semaphore is closed, which never happens.
     let permit =
         SIMULATION_PERMITS.acquire().await.map_err(|e| ApiError::Internal(e.to_string()))?;
     let store = simulated.store.clone();
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     // A client disconnect drops this future but does not stop the blocking thread, so cancel the
     // simulation explicitly.
@@ -145,7 +147,9 @@ pub async fn simulate(
     let after = simulated.store.view();
     let mut response = compare_slots(&before, &after, &affected);
     if let Affected::Services(ids) = &affected {
-        response.slots.extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, id, now)));
+        response
+            .slots
+            .extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, Id::new(id), now)));
     }
     response.incomplete = !converged;
     Ok(SimulateChangeResponse { stack, warnings, ..response })
@@ -153,24 +157,24 @@ pub async fn simulate(
 
 fn trust_warnings(view: &View, affected: &Affected) -> Vec<String> {
     let Affected::Services(ids) = affected else { return Vec::new() };
-    let services = ids.iter().filter_map(|id| view.get::<Service>(id));
+    let services = ids.iter().filter_map(|id| view.get::<Service>(Id::new(id)));
     services.flat_map(|service| crate::service::warnings::trust_violations(view, service)).collect()
 }
 
 /// Returns whether the managers retain quorum if this node fails.
-fn has_quorum_without(view: &View, node_id: &str) -> bool {
+fn has_quorum_without(view: &View, node_id: &Id<Node>) -> bool {
     let managers: Vec<&Node> =
         view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
-    if !managers.iter().any(|node| node.id == node_id) {
+    if !managers.iter().any(|node| node.id() == node_id) {
         return true;
     }
 
-    let remaining = managers.iter().filter(|node| node.id != node_id && !node.is_down()).count();
+    let remaining = managers.iter().filter(|node| node.id() != node_id && !node.is_down()).count();
     remaining >= quorum(managers.len())
 }
 
 /// Builds the response for a node failure that causes loss of quorum.
-fn quorum_loss_response(view: &View, node_id: &str) -> SimulateChangeResponse {
+fn quorum_loss_response(view: &View, node_id: &Id<Node>) -> SimulateChangeResponse {
     let slots = view
         .tasks_by_node(node_id)
         .filter(|task| is_live(task) && !task.is_terminal())
@@ -191,7 +195,8 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
     let services: Vec<String> = match affected {
         Affected::Services(ids) => with_moved_services(before, after, ids),
         Affected::Node(id) => {
-            let mut ids: Vec<_> = before.tasks_by_node(id).map(|t| t.service_id.clone()).collect();
+            let mut ids: Vec<_> =
+                before.tasks_by_node(Id::new(id)).map(|t| t.service_id.clone()).collect();
             ids.sort();
             ids.dedup();
             ids
@@ -199,8 +204,8 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
     };
 
     for service in &services {
-        let old_tasks = live_tasks(before, service);
-        let new_tasks = live_tasks(after, service);
+        let old_tasks = live_tasks(before, Id::new(service));
+        let new_tasks = live_tasks(after, Id::new(service));
         let names: BTreeSet<&String> = old_tasks.keys().chain(new_tasks.keys()).collect();
 
         for name in names {
@@ -229,12 +234,12 @@ fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<Strin
 
     for change in after.changes_since::<Volume>(before) {
         let (Some(old), Some(new)) = change else { continue };
-        let has_moved = !old.node_id.is_empty() && old.node_id != new.node_id;
-        if !has_moved {
+        let Some(source) = old.node_id() else { continue };
+        if new.node_id() == Some(source) {
             continue;
         }
 
-        for task in before.tasks_by_node(&old.node_id).filter(|task| is_live(task)) {
+        for task in before.tasks_by_node(source).filter(|task| is_live(task)) {
             let uses_volume = task.volumes.iter().any(|binding| binding.volume_id == old.id);
             if uses_volume && !ids.contains(&task.service_id) {
                 others.insert(&task.service_id);
@@ -247,7 +252,12 @@ fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<Strin
 
 /// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has tasks before or after
 /// the change.
-fn no_tasks_slot(before: &View, after: &View, service_id: &str, now: i64) -> Option<SimulatedSlot> {
+fn no_tasks_slot(
+    before: &View,
+    after: &View,
+    service_id: &Id<Service>,
+    now: UnixTime,
+) -> Option<SimulatedSlot> {
     let service = after.get::<Service>(service_id)?;
     if !live_tasks(before, service_id).is_empty() || !live_tasks(after, service_id).is_empty() {
         return None;
@@ -270,7 +280,7 @@ fn diff_slot(
 ) -> Option<SimulatedSlot> {
     let mut slot = SimulatedSlot {
         name: name.to_owned(),
-        node_before: old.map(|task| hostname(before, &task.node_id)).unwrap_or_default(),
+        node_before: old.map(|task| task_hostname(before, task)).unwrap_or_default(),
         ..SimulatedSlot::default()
     };
     let Some(new) = new else {
@@ -284,12 +294,12 @@ fn diff_slot(
     } else if is_same_task && new.is_terminal() {
         // A completed job task is not rescheduled, even if its node is down.
         return None;
-    } else if after.get::<Node>(&new.node_id).is_some_and(Node::is_down) {
+    } else if after.node_of(new).is_some_and(Node::is_down) {
         slot.reason = "bound to this node; resumes when the node recovers".to_owned();
     } else if is_same_task {
         return None;
     } else {
-        slot.node_after = hostname(after, &new.node_id);
+        slot.node_after = task_hostname(after, new);
         if !new.stop_first_reason.is_empty() {
             slot.reason = format!("stop-first: {}", new.stop_first_reason);
         }
@@ -300,14 +310,14 @@ fn diff_slot(
 }
 
 /// Returns the live task of each slot, keyed by slot name. Prefers the running task during an update.
-fn live_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
+fn live_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
     let mut tasks = current_tasks(view, service_id);
     tasks.retain(|_, task| is_live(task));
     tasks
 }
 
 /// Like [`live_tasks`], but falls back to the slot's last task that exited without being shut down.
-fn current_tasks<'v>(view: &'v View, service_id: &str) -> BTreeMap<String, &'v Task> {
+fn current_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
     let mut tasks: Vec<&Task> = view
         .tasks_by_service(service_id)
         .filter(|task| {

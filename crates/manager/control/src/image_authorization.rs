@@ -1,6 +1,7 @@
 //! Authorizes peer-to-peer image transfers. This runs on the leader because workers do not have each other's tasks.
 
-use swarm_api::{Node, Task, stack};
+use swarm_api::id::Id;
+use swarm_api::{Task, stack};
 use swarm_raft_store::{Store, View};
 use swarm_rpc::{AuthorizeImageRequest, AuthorizeImageResponse, image_authorization_server};
 use tonic::{Request, Response, Status};
@@ -21,11 +22,11 @@ impl image_authorization_server::ImageAuthorization for ImageAuthorizationServic
 
 fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResponse {
     let denied = AuthorizeImageResponse::default();
-    let Some(task) = view.get::<Task>(&request.task_id) else { return denied };
+    let Some(task) = view.get::<Task>(Id::new(&request.task_id)) else { return denied };
 
     // The task state is reported by the node itself, so the desired state must be checked too.
     let is_active_on_node = task.node_id == request.node_id
-        && view.get::<Node>(&task.node_id).is_some()
+        && view.node_of(task).is_some()
         && task.should_run()
         && !task.is_terminal();
     if !is_active_on_node {

@@ -1,9 +1,10 @@
 //! Finds the services, tasks and containers that use a network, secret, config or volume and therefore block its removal.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{
-    ContainerAttachment, HttpRoute, NetworkAttachment, Node, Secret, Service, ServiceSpec, Stack,
-    Task, Volume,
+    ContainerAttachment, HttpRoute, Network, NetworkAttachment, Node, Secret, Service, ServiceSpec,
+    Stack, Task, Volume,
 };
 use swarm_raft_store::View;
 
@@ -29,7 +30,7 @@ pub fn service_names<'a>(
 /// Returns the IDs of the secrets that `routes` refer to.
 pub fn route_secrets<'a>(view: &'a View, routes: &'a [HttpRoute]) -> impl Iterator<Item = &'a str> {
     let names = routes.iter().flat_map(HttpRoute::secret_names);
-    names.filter_map(|name| view.by_name::<Secret>(name)).map(|object| object.id().as_str())
+    names.filter_map(|name| view.by_name::<Secret>(name)).map(|secret| secret.id.as_str())
 }
 
 /// Returns the name of each secret that a followed stack uses for its repository or webhook, with the name of the stack.
@@ -41,34 +42,38 @@ pub fn follow_secrets(view: &View) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns active tasks that were manually connected to the network.
-pub fn connected_tasks<'v>(view: &'v View, network_id: &'v str) -> impl Iterator<Item = &'v Task> {
+pub fn connected_tasks<'v>(
+    view: &'v View,
+    network_id: &'v Id<Network>,
+) -> impl Iterator<Item = &'v Task> {
     view.all::<Task>().filter(move |task| {
         // Tasks of a removed service are about to stop.
         let is_active = !task.is_terminal()
             && task.should_run()
-            && view.get::<Service>(&task.service_id).is_some();
+            && view.get::<Service>(task.service_id()).is_some();
         is_active && task.networks.iter().any(|attachment| is_connected(attachment, network_id))
     })
 }
 
-fn is_connected(attachment: &NetworkAttachment, network_id: &str) -> bool {
-    attachment.dynamic && !attachment.detaching && attachment.network_id == network_id
+fn is_connected(attachment: &NetworkAttachment, network_id: &Id<Network>) -> bool {
+    attachment.dynamic && !attachment.detaching && attachment.network_id() == network_id
 }
 
 /// Returns the standalone containers attached to the network, each with its node.
 pub fn attached_containers<'v>(
     view: &'v View,
-    network_id: &'v str,
+    network_id: &'v Id<Network>,
 ) -> impl Iterator<Item = (&'v Node, &'v ContainerAttachment)> {
     let all = view.all::<Node>().flat_map(|node| {
         node.container_attachments.iter().map(move |attachment| (node, attachment))
     });
-    all.filter(move |(_, attachment)| attachment.network_id == network_id)
+    all.filter(move |(_, attachment)| attachment.network_id() == network_id)
 }
 
 /// Returns the tasks that are bound to the volume on its node and have not stopped.
 pub fn bound_tasks<'v>(view: &'v View, volume: &'v Volume) -> impl Iterator<Item = &'v Task> {
-    view.tasks_by_node(&volume.node_id).filter(|task| {
+    let on_node = volume.node_id().into_iter().flat_map(|node_id| view.tasks_by_node(node_id));
+    on_node.filter(|task| {
         !task.is_terminal() && task.volumes.iter().any(|bound| bound.volume_id == volume.id)
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, Network, Node, NodeAvailability, NodeRole, NodeState, Secret, Service, ServiceCounts,
@@ -85,12 +86,16 @@ pub struct RaftMetrics {
 
 impl Metrics {
     /// Collects metrics from `view`. `usage` is keyed by service ID.
-    pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
+    pub fn collect(
+        view: &View,
+        usage: &BTreeMap<IdBuf<Service>, UsageSample>,
+        raft: RaftMetrics,
+    ) -> Self {
         let services = exported::<Service>(view).into_iter().map(|service| ServiceMetrics {
             name: service.spec_name().to_owned(),
             is_job: service.is_job(),
             counts: task_counts(view, service),
-            usage: usage.get(&service.id).copied(),
+            usage: usage.get(service.id()).copied(),
         });
         let volumes =
             exported::<Volume>(view).into_iter().map(|volume| VolumeMetrics::new(view, volume));
@@ -157,7 +162,7 @@ mod tests {
         world.create_service("web", 3, |_| {});
         world.create_service("api", 1, |_| {});
         world.run_passes();
-        let id = world.store.view().by_name::<Service>("web").unwrap().id.clone();
+        let id = world.store.view().by_name::<Service>("web").unwrap().id().to_owned();
         let usage = BTreeMap::from([(id, UsageSample { nano_cpus: 7, ..Default::default() })]);
         let metrics = Metrics::collect(&world.store.view(), &usage, RaftMetrics::default());
         assert_eq!(metrics.nodes.values().sum::<u64>(), 2);

@@ -7,6 +7,7 @@ mod rpc;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
@@ -35,7 +36,7 @@ pub async fn create(
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
     context.write_idempotent(|tx| create_one(tx, network.clone())).await?;
 
-    let network: Network = context.read_back(&id)?;
+    let network: Network = context.read_back(Id::new(&id))?;
     let mut warnings = ipam::warnings(&context.store.view(), &network);
     warnings.extend(ignored_option_warnings(&network));
     Ok(CreateNetworkResponse { network: Some(network), warnings })
@@ -61,7 +62,7 @@ pub async fn update(
     let network: Network = context
         .update_object(&request.network_id, |tx| {
             let stored = tx.view().resolve::<Network>(&request.network_id)?.clone();
-            let id = stored.id.clone();
+            let id = stored.id().to_owned();
             let mut network = apply_spec(tx.view(), stored, new_spec.clone())?;
             context.set_expected_version(tx.view(), &mut network, request.version);
             tx.update(network)?;
@@ -179,7 +180,7 @@ pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError>
 
     // Only one ingress network may exist, so a deferred deletion would block its replacement.
     if network.is_ingress() {
-        Ok(tx.remove::<Network>(&network.id)?)
+        Ok(tx.remove::<Network>(network.id())?)
     } else {
         Ok(tx.update(Network { pending_delete: true, ..network })?)
     }
@@ -201,7 +202,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
 
     let uses_network = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
     let service_names =
-        in_use::service_names(view.services_using_network(&network.id), view, uses_network);
+        in_use::service_names(view.services_using_network(network.id()), view, uses_network);
     if !service_names.is_empty() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by the following service(s): {}",
@@ -210,7 +211,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
         )));
     }
 
-    if let Some((node, attachment)) = in_use::attached_containers(view, &network.id).next() {
+    if let Some((node, attachment)) = in_use::attached_containers(view, network.id()).next() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by container {} on node {}",
             network.name(),
@@ -219,7 +220,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
         )));
     }
 
-    if let Some(task) = in_use::connected_tasks(view, &network.id).next() {
+    if let Some(task) = in_use::connected_tasks(view, network.id()).next() {
         let name = network.name();
         let slot = task.slot_name();
         return Err(ApiError::Conflict(format!(

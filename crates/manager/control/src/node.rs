@@ -10,8 +10,9 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_access::managers::quorum::desired_workers;
 use swarm_access::managers::quorum::{check_removal, describe_removal};
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::{timestamp, to_nanos, to_std_or};
+use swarm_api::time::{UnixTime, timestamp, to_std_or};
 use swarm_identity::ca::DEFAULT_CERT_VALIDITY;
 use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
@@ -51,11 +52,11 @@ pub async fn get(
     Ok(GetNodeResponse { node: Some(with_manager_status(node, &context.manager_statuses())) })
 }
 
-type Statuses = std::collections::BTreeMap<String, ManagerStatus>;
+type Statuses = std::collections::BTreeMap<IdBuf<Node>, ManagerStatus>;
 
 /// Adds the current manager status, which is not persisted.
 fn with_manager_status(mut node: Node, statuses: &Statuses) -> Node {
-    if let Some(status) = statuses.get(&node.id) {
+    if let Some(status) = statuses.get(node.id()) {
         node.manager_status = Some(status.clone());
     }
     node
@@ -77,7 +78,7 @@ pub async fn update(
     let node: Node = context
         .update_object(&request.node_id, |tx| {
             let mut node = tx.view().resolve::<Node>(&request.node_id)?.clone();
-            let id = node.id.clone();
+            let id = node.id().to_owned();
 
             let was_manager =
                 node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager;
@@ -114,8 +115,8 @@ fn check_promotable(node: &Node) -> Result<(), ApiError> {
 }
 
 /// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot remove the last two managers.
-fn check_not_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
-    if view.all::<Node>().any(|node| node.id != id && node.desired_role() == NodeRole::Manager) {
+fn check_not_last_manager(view: &View, id: &Id<Node>) -> Result<(), ApiError> {
+    if view.all::<Node>().any(|node| node.id() != id && node.desired_role() == NodeRole::Manager) {
         Ok(())
     } else {
         Err(ApiError::Conflict(
@@ -130,7 +131,7 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveNodeRequest,
 ) -> Result<RemoveNodeResponse, ApiError> {
-    let now = context.clock.now();
+    let now = context.clock.system_time();
 
     // Wait for the read barrier before reading the Raft membership.
     context.view().await?;
@@ -145,8 +146,8 @@ pub async fn remove(
             }
 
             revoke_certificate(tx, &node, now)?;
-            orphan_tasks(tx, &node.id, now)?;
-            tx.remove::<Node>(&node.id)?;
+            orphan_tasks(tx, node.id(), now)?;
+            tx.remove::<Node>(node.id())?;
             Ok(hostname::release(tx, &node)?)
         })
         .await?;
@@ -168,7 +169,7 @@ fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, 
 }
 
 fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<(), ApiError> {
-    let member = members.iter().find(|m| m.member.node_id == node.id);
+    let member = members.iter().find(|m| m.member.node_id == node.id());
     if member.is_some()
         || node.desired_role() == NodeRole::Manager
         || node.role() == NodeRole::Manager
@@ -176,7 +177,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
         // Removing a non-voter does not affect quorum.
         let effect = match member {
             Some(member) if member.is_voter => {
-                format!(" ({})", describe_removal(members, &node.id))
+                format!(" ({})", describe_removal(members, node.id()))
             }
             _ => String::new(),
         };
@@ -233,10 +234,10 @@ fn revoke_certificate(
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
     let until = timestamp(now + to_std_or(expiry, DEFAULT_CERT_VALIDITY) + REVOCATION_MARGIN);
 
-    let now = to_nanos(&timestamp(now));
-    cluster
-        .removed_nodes
-        .retain(|removed| removed.revoked_until.as_ref().is_none_or(|end| to_nanos(end) > now));
+    let now = UnixTime::from(&timestamp(now));
+    cluster.removed_nodes.retain(|removed| {
+        removed.revoked_until.as_ref().is_none_or(|end| UnixTime::from(end) > now)
+    });
 
     cluster.removed_nodes.push(RemovedNode {
         node_id: node.id.clone(),
@@ -249,7 +250,7 @@ fn revoke_certificate(
 /// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the remainder.
 fn orphan_tasks(
     tx: &mut Transaction,
-    node_id: &str,
+    node_id: &Id<Node>,
     now: std::time::SystemTime,
 ) -> Result<(), ApiError> {
     let tasks: Vec<Task> = tx.view().tasks_by_node(node_id).cloned().collect();

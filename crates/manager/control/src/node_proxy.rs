@@ -200,7 +200,7 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
 /// service has no tasks.
 fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
     let mut running: Vec<&Task> = view
-        .tasks_by_service(&service.id)
+        .tasks_by_service(service.id())
         .filter(|task| task.should_run() && task.state() == TaskState::Running)
         .collect();
     running.sort_by_key(|task| (task.slot, task.node_id.clone()));
@@ -209,7 +209,7 @@ fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiErr
         &[task] => Ok(task),
         [] => {
             let newest = view
-                .tasks_by_service(&service.id)
+                .tasks_by_service(service.id())
                 .max_by_key(|task| (task.should_run(), task.created_index()));
             newest.ok_or_else(|| {
                 ApiError::Conflict(format!("service {} has no tasks", service.name()))
@@ -219,9 +219,7 @@ fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiErr
             let entries: Vec<String> = several
                 .iter()
                 .take(MAX_LISTED_TASKS)
-                .map(|task| {
-                    format!("{} on {}", task.slot_name(), find::hostname(view, &task.node_id))
-                })
+                .map(|task| format!("{} on {}", task.slot_name(), find::task_hostname(view, task)))
                 .collect();
             let more = if several.len() > MAX_LISTED_TASKS { ", …" } else { "" };
             Err(ApiError::Invalid(format!(
@@ -242,15 +240,16 @@ fn no_container_message(view: &View, task: &Task) -> String {
     let reason =
         if reason.is_empty() || reason == state { String::new() } else { format!(" ({reason})") };
 
-    let location = match task.node_id.as_str() {
-        "" => String::new(),
-        node => format!(" on {}", find::hostname(view, node)),
+    let location = match task.node_id() {
+        None => String::new(),
+        Some(node_id) => format!(" on {}", find::hostname(view, node_id)),
     };
     format!("task {} is not running: {state}{location}{reason}", task.slot_name())
 }
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::time::UnixTime;
     use swarm_raft_store::StoreError;
 
     use super::*;
@@ -281,7 +280,7 @@ mod tests {
         let annotations = Some(Annotations { name: "web".into(), ..Default::default() });
         let spec = Some(ServiceSpec { annotations, ..Default::default() });
         let service = Service { id: "s1".into(), spec, ..Default::default() };
-        let result = store.transact(0, |tx| {
+        let result = store.transact(UnixTime::EPOCH, |tx| {
             tx.create(Node { id: "n1".into(), ..Node::default() })?;
             tx.create(service.clone())?;
             tasks.iter().try_for_each(|task| tx.create(task.clone()))

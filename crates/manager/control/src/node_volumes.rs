@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use swarm_api::Volume;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::{Node, Volume};
 use swarm_raft_store::{Store, Transaction};
 use swarm_rpc::{
     FindReferencesRequest, FindReferencesResponse, ReleaseVolumeRequest, ReleaseVolumeResponse,
@@ -62,7 +63,7 @@ impl NodeVolumesService {
     /// node to repeat the report.
     pub async fn report(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         request: &ReportVolumesRequest,
     ) -> Result<(), ApiError> {
         let volume_count =
@@ -74,7 +75,7 @@ impl NodeVolumesService {
         // The transaction may run more than once, but counts as one write.
         let mut permit = None;
         let mut acquire = || *permit.get_or_insert_with(|| self.try_acquire(node_id));
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         let outcome = self
             .store
             .transact(now, |tx| apply_report(tx, node_id, request, now, &mut acquire))
@@ -88,23 +89,23 @@ impl NodeVolumesService {
         }
     }
 
-    fn try_acquire(&self, node_id: &str) -> bool {
-        let now = self.clock.now();
+    fn try_acquire(&self, node_id: &Id<Node>) -> bool {
+        let now = self.clock.system_time();
         let mut limiters = self.limiters.lock();
 
         // Prune only when the map would have to grow, which keeps the amortized cost constant.
         if limiters.len() == limiters.capacity() {
             limiters.retain(|_, limiter| !limiter.is_idle(now));
         }
-        limiters.entry(node_id.to_owned()).or_default().try_acquire(WRITE_RATE, now)
+        limiters.entry(node_id.into()).or_default().try_acquire(WRITE_RATE, now)
     }
 
     /// Removes a volume whose current copy is on the node. Succeeds if it was already removed.
-    async fn release(&self, node_id: &str, volume_id: &str) -> Result<(), ApiError> {
-        let now = self.clock.now_nanos();
+    async fn release(&self, node_id: &Id<Node>, volume_id: &Id<Volume>) -> Result<(), ApiError> {
+        let now = self.clock.now();
         let release = |tx: &mut Transaction| match tx.view().get::<Volume>(volume_id).cloned() {
             None => Ok(()),
-            Some(volume) if volume.node_id == node_id => removal::remove(tx, volume, now),
+            Some(volume) if volume.node_id() == Some(node_id) => removal::remove(tx, volume, now),
             Some(volume) => Err(ApiError::Denied(format!(
                 "node {node_id} does not have the current copy of volume {}",
                 volume.name()
@@ -130,7 +131,7 @@ impl node_volumes_server::NodeVolumes for NodeVolumesService {
         &self,
         request: Request<ReleaseVolumeRequest>,
     ) -> Result<Response<ReleaseVolumeResponse>, Status> {
-        self.release(&calling_node(&request)?, &request.get_ref().volume_id).await?;
+        self.release(&calling_node(&request)?, Id::new(&request.get_ref().volume_id)).await?;
         Ok(Response::new(ReleaseVolumeResponse {}))
     }
 

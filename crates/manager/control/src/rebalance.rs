@@ -25,7 +25,7 @@ pub async fn rebalance(
     }
 
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let limits = RebalanceLimits {
         max_moves: usize::try_from(max_moves).unwrap_or(usize::MAX),
         min_task_difference: MIN_IMBALANCE,

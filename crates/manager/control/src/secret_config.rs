@@ -2,6 +2,7 @@
 //! in use by a service cannot be removed.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::route::effective_routes;
 use swarm_api::{Annotations, Config, HttpRoute, Secret, Service, Version, limits, name};
 use swarm_raft_store::{Transaction, View};
@@ -25,7 +26,7 @@ pub trait SecretOrConfig: Updatable {
     /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as the error.
     fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
     /// Returns the names of the services that use the object.
-    fn services_using(view: &View, id: &str) -> Vec<String>;
+    fn services_using(view: &View, id: &Id<Self>) -> Vec<String>;
 }
 
 /// Implements [`SecretOrConfig`]. `$users` is the view's index of the services that mount the
@@ -78,7 +79,7 @@ macro_rules! secret_or_config {
                 if *spec == desired { Ok(new) } else { Err(differences) }
             }
 
-            fn services_using(view: &View, id: &str) -> Vec<String> {
+            fn services_using(view: &View, id: &Id<Self>) -> Vec<String> {
                 // The index covers mounts, but not the secrets that routes refer to.
                 let mut users: Vec<&Service> = view.$users(id).collect();
                 for service in view.all::<Service>() {
@@ -91,7 +92,8 @@ macro_rules! secret_or_config {
 
                 in_use::service_names(users.into_iter(), view, |spec| {
                     let mut mounts = spec.container().into_iter().flat_map(|c| &c.$refs);
-                    mounts.any(|mount| mount.$id == id) || routes_use_secret(view, &spec.routes, id)
+                    mounts.any(|mount| mount.$id() == id)
+                        || routes_use_secret(view, &spec.routes, id)
                 })
             }
         }
@@ -114,7 +116,7 @@ pub async fn create<T: SecretOrConfig>(
     let new = build(id.clone());
     validate(&new)?;
     context.write_idempotent(|tx| create_one(tx, new.clone())).await?;
-    context.read_back(&id)
+    context.read_back(Id::new(&id))
 }
 
 /// Stores an object that has passed [`validate`].
@@ -175,7 +177,7 @@ pub async fn update<T: SecretOrConfig>(
                 .map_err(|_| ApiError::Invalid("only updates to Labels are allowed".to_owned()))?;
 
             context.set_expected_version(tx.view(), &mut new, version);
-            let id = new.id().as_str().to_owned();
+            let id = new.id().to_owned();
             tx.update(new)?;
             Ok(id)
         })
@@ -200,7 +202,7 @@ pub fn remove_one<T: SecretOrConfig>(
     reference: &str,
 ) -> Result<(), ApiError> {
     let stored = tx.view().resolve::<T>(reference)?;
-    let id = stored.id().as_str().to_owned();
+    let id = stored.id().to_owned();
     let name = stored.name().to_owned();
 
     let service_names = T::services_using(tx.view(), &id);

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_orchestrator::{job, revision};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
@@ -58,7 +59,7 @@ pub async fn batch_update(
     let updates: Vec<ServiceUpdate> =
         updates.into_iter().map(ServiceUpdate::from_request).collect::<Result<_, _>>()?;
 
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let previous = context.store.view();
     let written_ids = context
         .write_idempotent(|tx| {
@@ -71,20 +72,20 @@ pub async fn batch_update(
             let mut limiter = batch::BatchLimiter::new(context.client.as_ref());
             for service in &new_services {
                 create_one(context, tx, service.clone(), now)?;
-                limiter.add(tx.view(), &service.id)?;
+                limiter.add(tx.view(), service.id())?;
                 ids.push(service.id.clone());
             }
             for update in &updates {
                 let id = update.execute(context, tx, now)?;
-                limiter.add(tx.view(), &id)?;
+                limiter.add(tx.view(), Id::new(&id))?;
                 ids.push(id);
             }
 
             for id in &ids {
-                ports::check_conflicts(&before, tx.view(), id)?;
+                ports::check_conflicts(&before, tx.view(), Id::new(id))?;
             }
             for id in &ids {
-                addresses::check(&before, tx.view(), id)?;
+                addresses::check(&before, tx.view(), Id::new(id))?;
             }
             Ok(ids)
         })
@@ -167,7 +168,7 @@ fn create_one(
     context: &ControlContext,
     tx: &mut Transaction,
     mut service: Service,
-    now: i64,
+    now: UnixTime,
 ) -> Result<(), ApiError> {
     let requested = service.spec.take().unwrap_or_default();
     service.spec = Some(prepare_spec(context, tx.view(), None, requested)?);
@@ -314,7 +315,7 @@ impl ServiceUpdate {
         &self,
         context: &ControlContext,
         tx: &mut Transaction,
-        now: i64,
+        now: UnixTime,
     ) -> Result<String, ApiError> {
         let mut stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id.clone();
@@ -335,7 +336,7 @@ impl ServiceUpdate {
 
         image_access::update_records(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
-        dns_scope::update_scope(context.client.as_ref(), tx.view().get(&id), &mut changed);
+        dns_scope::update_scope(context.client.as_ref(), tx.view().get(Id::new(&id)), &mut changed);
 
         check_service(context, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
@@ -392,7 +393,7 @@ pub async fn remove(
 
 /// Removes a service within a transaction.
 pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
-    let id = tx.view().resolve::<Service>(reference)?.id.clone();
+    let id = tx.view().resolve::<Service>(reference)?.id().to_owned();
     Ok(tx.remove::<Service>(&id)?)
 }
 
@@ -401,7 +402,7 @@ fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
 }
 
 /// Returns `service` with a new spec. Fails if the spec changes the name or the mode.
-fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
+fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<Service, ApiError> {
     let name = spec.name();
     if name != service.name() {
         return Err(ApiError::Unsupported(format!(
@@ -430,7 +431,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     if task_defining_fields(&spec) != task_defining_fields(&before) {
         service.spec_version = service.version();
     }
-    revision::replace_spec(&mut service, spec.clone(), from_nanos(now));
+    revision::replace_spec(&mut service, spec.clone(), now.into());
     service.update_status = None;
     if let Some(stored) = &stored {
         canary::update_state(stored, &mut service);
@@ -451,7 +452,7 @@ fn force_update(spec: &ServiceSpec) -> u64 {
 }
 
 /// Reruns an updated job. A cron job waits for its next run unless the update is forced.
-fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: i64) {
+fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: UnixTime) {
     let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
     if !is_cron_job || force_update(before) != force_update(after) {
         job::start_run(service, now, "");
@@ -468,7 +469,7 @@ fn roll_back(
     tx: &Transaction,
     mut service: Service,
     revision_number: u64,
-    now: i64,
+    now: UnixTime,
 ) -> Result<Service, ApiError> {
     let name = service.name();
     let target = match revision_number {
@@ -487,7 +488,7 @@ fn roll_back(
     // Dependencies were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
     service.canary = None;
-    revision::roll_back_spec(&mut service, target, from_nanos(now));
+    revision::roll_back_spec(&mut service, target, now.into());
 
     if service.is_job() {
         if service.schedule().is_none() {
@@ -502,7 +503,7 @@ fn roll_back(
     let message = format!("manually requested rollback{to}");
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted.into(),
-        started_at: Some(from_nanos(now)),
+        started_at: Some(now.into()),
         completed_at: None,
         reason: message.clone(),
         message,

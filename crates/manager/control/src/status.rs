@@ -9,6 +9,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::Id;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState, slot};
 use swarm_raft_store::{Action, Change, View};
@@ -44,7 +45,7 @@ pub(crate) fn affected_statuses<'a>(
         if let Some(node) = change.object::<Node>()
             && affects_counts(change)
         {
-            ids.extend(view.tasks_by_node(&node.id).map(|task| &task.service_id));
+            ids.extend(view.tasks_by_node(node.id()).map(|task| &task.service_id));
             has_node_change = true;
         }
     }
@@ -54,7 +55,9 @@ pub(crate) fn affected_statuses<'a>(
         if let Some(scope) = scope {
             ids.retain(|id| scope.contains(*id));
             ids.extend(
-                scope.iter().filter(|id| view.get::<Service>(id).is_some_and(Service::is_global)),
+                scope
+                    .iter()
+                    .filter(|id| view.get::<Service>(Id::new(id)).is_some_and(Service::is_global)),
             );
         } else {
             let global = view.all::<Service>().filter(|service| service.is_global());
@@ -62,7 +65,7 @@ pub(crate) fn affected_statuses<'a>(
         }
     }
 
-    let services = ids.into_iter().filter_map(|id| view.get::<Service>(id));
+    let services = ids.into_iter().filter_map(|id| view.get::<Service>(Id::new(id)));
     services.map(|service| (service.id.clone(), service_status(view, service))).collect()
 }
 
@@ -82,20 +85,20 @@ fn affects_counts(change: &Change) -> bool {
 
 /// Returns the distinct reasons why the tasks of a service are not running.
 fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
-    let summary = view.task_summary(&service.id);
+    let summary = view.task_summary(service.id());
     if summary.running == summary.total {
         return Vec::new();
     }
 
     // Grouping is expensive, and during a deployment most tasks start normally.
     let may_have_error = view
-        .tasks_by_service(&service.id)
+        .tasks_by_service(service.id())
         .any(|task| task.consecutive_failures > 0 || !task.pending_reason().is_empty());
     if !may_have_error {
         return Vec::new();
     }
 
-    let slots = slot::group(view.tasks_by_service(&service.id));
+    let slots = slot::group(view.tasks_by_service(service.id()));
     let mut seen = BTreeSet::new();
     let errors = slots.values().filter_map(|tasks| slot_error(tasks));
     errors.filter(|error| seen.insert(error.message.clone())).take(MAX_ERRORS).collect()
@@ -127,12 +130,12 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
 /// Only tasks of a job's latest run count as completed.
 pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
-    let running = view.task_summary(&service.id).running;
+    let running = view.task_summary(service.id()).running;
     let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
 
     if service.is_job() {
         let iteration = service.latest_run().map_or(0, |run| run.iteration);
-        for task in view.tasks_by_service(&service.id) {
+        for task in view.tasks_by_service(service.id()) {
             let is_complete = task.state() == TaskState::Complete;
             counts.completed += u64::from(is_complete && task.job_iteration == iteration);
             counts.desired += u64::from(task.should_run() && !task.is_terminal());
@@ -155,7 +158,7 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let occupied: BTreeSet<&str> = view
-        .tasks_by_service(&service.id)
+        .tasks_by_service(service.id())
         .filter(|task| task.should_run() && !task.is_terminal())
         .map(|task| task.node_id.as_str())
         .collect();

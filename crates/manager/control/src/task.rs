@@ -7,6 +7,7 @@ mod rpc;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
@@ -36,7 +37,7 @@ pub async fn list(
     };
 
     let tasks = candidates.filter(|task| {
-        (nodes.is_empty() || nodes.contains(&task.node_id))
+        (nodes.is_empty() || task.node_id().is_some_and(|id| nodes.contains(id)))
             && (states.is_empty() || states.contains(&task.desired_state))
             && (!request.up_to_date || is_up_to_date(&view, task))
             && matches_filter(&filter, task)
@@ -73,14 +74,14 @@ pub async fn get(
 fn resolve_ids<T: Stored>(
     view: &View,
     references: &[String],
-) -> Result<BTreeSet<String>, ApiError> {
+) -> Result<BTreeSet<IdBuf<T>>, ApiError> {
     filter::check_count(&format!("{} references", T::NOUN), references.len(), filter::MAX_VALUES)?;
 
     let mut ids = BTreeSet::new();
     for reference in references {
         let id = match view.resolve::<T>(reference) {
-            Ok(object) => object.id().as_str().to_owned(),
-            Err(_) if reference.len() == id::ID_LEN => reference.clone(),
+            Ok(object) => object.id().to_owned(),
+            Err(_) if reference.len() == id::ID_LEN => IdBuf::new(reference),
             Err(error) => return Err(error.into()),
         };
         ids.insert(id);
@@ -89,7 +90,7 @@ fn resolve_ids<T: Stored>(
 }
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
-    let service = view.get::<Service>(&task.service_id);
+    let service = view.get::<Service>(task.service_id());
     // Docker clients would take the canary tasks for a completed update.
     !task.canary && service.is_some_and(|service| service.is_current_task(task))
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
+use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError};
 use swarm_rpc::prelude::*;
@@ -33,7 +34,7 @@ pub async fn test_context() -> ControlContext {
     let ingress = Network { id: "in".into(), spec: Some(spec), ..Network::default() };
 
     store
-        .transact(0, |tx| {
+        .transact(UnixTime::EPOCH, |tx| {
             tx.create(cluster.clone())?;
             tx.create(ingress.clone())?;
             Ok::<_, StoreError>(())

@@ -11,6 +11,7 @@ use swarm_access::authorize::calling_client;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::replica_read::ReplicaRead;
+use swarm_api::id::Id;
 use swarm_raft_store::{Action, Change, Lagged, Selector, Store, Subscription};
 use swarm_rpc::prelude::*;
 use tokio::time::{Instant, timeout_at};
@@ -169,9 +170,13 @@ fn service_scope(selectors: &[WatchSelector]) -> Option<BTreeSet<String>> {
 }
 
 fn to_store_selector(requested: WatchSelector) -> Selector {
-    let kind = Some(requested.kind());
-    let WatchSelector { id, service_id, node_id, .. } = requested;
-    Selector { kind, id, service_id, node_id, ..Selector::default() }
+    Selector {
+        kind: Some(requested.kind()),
+        service_id: Id::non_empty(&requested.service_id).map(Id::to_owned),
+        node_id: Id::non_empty(&requested.node_id).map(Id::to_owned),
+        id: Some(requested.id).filter(|id| !id.is_empty()),
+        name: None,
+    }
 }
 
 /// Converts a change to an event. Returns `None` for audit batches and stack manifests, which only admins may watch, and
@@ -215,6 +220,7 @@ fn to_watch_event(
 #[cfg(test)]
 mod tests {
     use swarm_api::object::Stored;
+    use swarm_api::time::UnixTime;
     use swarm_raft_store::StoreError;
 
     use super::*;
@@ -233,7 +239,7 @@ mod tests {
         let spec = Some(SecretSpec { annotations, data: b"hidden".to_vec(), ..Default::default() });
         let secret = Secret { id: "s1".into(), spec, ..Secret::default() };
         let config = Config { id: "c1".into(), ..Config::default() };
-        let write = store.transact(0, |tx| {
+        let write = store.transact(UnixTime::EPOCH, |tx| {
             tx.create(config.clone())?;
             tx.create(secret.clone())?;
             Ok::<_, StoreError>(())
@@ -252,7 +258,10 @@ mod tests {
         let store = Store::standalone();
         for id in ["idle", "web"] {
             let service = Service { id: id.into(), ..Service::default() };
-            store.transact::<_, StoreError>(0, |tx| tx.create(service.clone())).await.unwrap();
+            store
+                .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(service.clone()))
+                .await
+                .unwrap();
         }
         let request = WatchRequest { include_status: true, ..request(Kind::Task, 0) };
         let mut messages = Box::pin(watch(&store, request, None));
@@ -261,7 +270,10 @@ mod tests {
         for slot in 1..=3 {
             let (id, service_id) = (format!("t{slot}"), "web".into());
             let task = Task { id, service_id, slot, status: status.clone(), ..Task::default() };
-            store.transact::<_, StoreError>(0, |tx| tx.create(task.clone())).await.unwrap();
+            store
+                .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(task.clone()))
+                .await
+                .unwrap();
         }
         let message = messages.next().await.unwrap().unwrap();
         assert_eq!((message.events.len(), message.version), (3, store.view().version()));
@@ -274,7 +286,10 @@ mod tests {
         let store = Store::standalone();
         for n in 1..=3 {
             let config = Config { id: format!("c{n}"), ..Config::default() };
-            store.transact::<_, StoreError>(0, |tx| tx.create(config.clone())).await.unwrap();
+            store
+                .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(config.clone()))
+                .await
+                .unwrap();
         }
         let mut messages = Box::pin(watch(&store, request(Kind::Config, 2), None));
         let initial = messages.next().await.unwrap().unwrap();

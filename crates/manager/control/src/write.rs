@@ -10,6 +10,7 @@ mod object_size;
 mod required_features;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_raft_store::{StoreError, Transaction};
 
@@ -26,7 +27,7 @@ impl ControlContext {
         &self,
         callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
-        self.commit("", callback).await
+        self.commit(None, callback).await
     }
 
     /// Like [`Self::write`], but commits at most once per request ID. Returns `None` if an earlier
@@ -35,7 +36,7 @@ impl ControlContext {
         &self,
         callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<Option<R>, ApiError> {
-        match self.commit(&self.idempotency_key, callback).await {
+        match self.commit(self.idempotency_key.as_deref(), callback).await {
             Err(ApiError::Store(StoreError::DuplicateRequest { .. })) => Ok(None),
             result => result.map(Some),
         }
@@ -46,7 +47,7 @@ impl ControlContext {
     pub async fn update_object<T: Stored>(
         &self,
         reference: &str,
-        callback: impl FnMut(&mut Transaction) -> Result<String, ApiError> + Send,
+        callback: impl FnMut(&mut Transaction) -> Result<IdBuf<T>, ApiError> + Send,
     ) -> Result<T, ApiError> {
         match self.write_idempotent(callback).await? {
             Some(id) => self.read_back(&id),
@@ -56,7 +57,7 @@ impl ControlContext {
 
     async fn commit<R: Send>(
         &self,
-        request_id: &str,
+        request_id: Option<&str>,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
         let mut output = None;

@@ -72,6 +72,7 @@ pub fn affects<T: Stored>(change: &Change) -> bool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use swarm_api::time::UnixTime;
     use swarm_api::{Service, Task};
     use swarm_raft_store::Store;
 
@@ -83,12 +84,15 @@ mod tests {
         let (mut ignoring, mut watching) = (store.subscribe(), store.subscribe());
         for batch in 0..3 {
             let task = |slot| Task { id: format!("t{batch}x{slot}"), ..Task::default() };
-            store.transact(0, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+            store
+                .transact(UnixTime::EPOCH, |tx| (0..5000).try_for_each(|n| tx.create(task(n))))
+                .await
+                .unwrap();
         }
         assert!(wait_for_commit(&mut watching, Tasks::Watched, |_| true).now_or_never().is_some());
         assert!(wait_for_change(&mut ignoring, |_| true).now_or_never().is_none());
         let service = Service { id: "s".into(), ..Service::default() };
-        store.transact(0, |tx| tx.create(service.clone())).await.unwrap();
+        store.transact(UnixTime::EPOCH, |tx| tx.create(service.clone())).await.unwrap();
         assert!(wait_for_change(&mut ignoring, affects::<Service>).now_or_never().is_some());
     }
 }

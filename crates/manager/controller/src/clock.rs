@@ -4,7 +4,7 @@ use std::fmt::{Debug, Formatter};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use swarm_api::time::unix_nanos;
+use swarm_api::time::UnixTime;
 
 /// Wall clock time source. Cheap to clone.
 #[derive(Clone)]
@@ -22,13 +22,13 @@ impl Clock {
     }
 
     /// Returns the current time.
-    pub fn now(&self) -> SystemTime {
-        (self.0)()
+    pub fn now(&self) -> UnixTime {
+        (self.0)().into()
     }
 
-    /// Returns the current time in nanoseconds since the Unix epoch.
-    pub fn now_nanos(&self) -> i64 {
-        unix_nanos(self.now())
+    /// Returns the current time in the type that certificates and tokens use.
+    pub fn system_time(&self) -> SystemTime {
+        (self.0)()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reports failing jobs in the list of problems.
 
-use swarm_api::time::timestamp;
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use crate::status::{FailureKind, Statuses};
@@ -19,7 +19,7 @@ impl Check<Statuses> for FailingJobs {
         &[CONTROLLER_FAILING]
     }
 
-    fn check(&self, statuses: &Statuses, _now: i64, report: &mut Report) {
+    fn check(&self, statuses: &Statuses, _now: UnixTime, report: &mut Report) {
         statuses.report(report);
     }
 }
@@ -48,7 +48,7 @@ impl Statuses {
                         &failure.cause,
                         remedy,
                     )
-                    .since(Some(timestamp(failure.since)))
+                    .since(Some(failure.since.into()))
                     .admin_only();
             }
         }

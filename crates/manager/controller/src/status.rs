@@ -1,9 +1,10 @@
 //! The state of the running controllers, for metrics and problems.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::time::UnixTime;
 
 /// Number of consecutive errors from which a job needs attention. Single errors are normal, for
 /// example when a user changes an object at the same time.
@@ -63,7 +64,7 @@ pub struct Failure {
     /// Cause of the latest failure, as one line of bounded length.
     pub cause: String,
     /// Time of the first failure.
-    pub since: SystemTime,
+    pub since: UnixTime,
     /// Number of failures.
     pub count: u32,
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Service, ServiceSpec};
 use swarm_raft_store::{Change, Store, StoreError, View};
 use tokio::time::sleep;
@@ -96,10 +98,10 @@ impl Fixture {
 
     /// Creates or renames a service.
     async fn set(&self, id: &str, name: &str) {
-        let write = self.store.transact(0, |tx| {
+        let write = self.store.transact(UnixTime::EPOCH, |tx| {
             let annotations = Some(Annotations { name: name.into(), ..Annotations::default() });
             let spec = Some(ServiceSpec { annotations, ..ServiceSpec::default() });
-            match tx.view().get::<Service>(id).cloned() {
+            match tx.view().get::<Service>(Id::new(id)).cloned() {
                 Some(service) => tx.update(Service { spec, ..service }),
                 None => tx.create(Service { id: id.into(), spec, ..Service::default() }),
             }

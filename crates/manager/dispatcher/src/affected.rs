@@ -3,16 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Cluster, Config, ContainerAttachment, Network, NetworkAttachment, Node, Secret, Service, Task,
-    TaskState, Volume,
+    Certificate, Cluster, Config, ContainerAttachment, Network, NetworkAttachment, Node, Secret,
+    Service, Task, TaskState, Volume,
 };
 use swarm_orchestrator::lease;
 use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{Scope, is_self_contained};
 use super::endpoint::{
-    has_static_address, ingress_network, is_ready, is_routable, is_starting, service_networks,
+    attachments, has_static_address, ingress_network, is_ready, is_routable, is_starting,
+    service_networks,
 };
 use super::http::HttpChanges;
 use super::{certificates, peer_list, volume};
@@ -22,31 +24,31 @@ use crate::http_settings::is_proxy_node;
 #[derive(Debug, Default)]
 pub(super) struct Affected {
     /// Nodes with changes to their tasks or task dependencies.
-    nodes_with_local_changes: BTreeSet<String>,
+    nodes_with_local_changes: BTreeSet<IdBuf<Node>>,
     /// Changed tasks that have no dependencies, keyed by node.
-    pub(super) tasks_by_node: BTreeMap<String, BTreeSet<String>>,
+    pub(super) tasks_by_node: BTreeMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
     /// Whether `tasks_by_node` contains a task that was already assigned.
     pub(super) has_task_updates: bool,
     /// Nodes that gained or lost a singleton task.
-    nodes_with_lease_changes: BTreeSet<String>,
+    nodes_with_lease_changes: BTreeSet<IdBuf<Node>>,
     /// Nodes whose network attachments changed, so that all of their assignments must be recomputed.
-    nodes_to_recompute: BTreeSet<String>,
+    nodes_to_recompute: BTreeSet<IdBuf<Node>>,
     /// Whether a network, secret, config or tunnel secret changed, which any node may depend on.
     all_nodes_have_local_changes: bool,
     /// Nodes whose entry in the peer list changed.
-    changed_peers: BTreeSet<String>,
+    changed_peers: BTreeSet<IdBuf<Node>>,
     /// Changed services, each with its affected networks.
-    pub(super) services: BTreeMap<String, BTreeSet<String>>,
+    pub(super) services: BTreeMap<IdBuf<Service>, BTreeSet<IdBuf<Network>>>,
     /// Whether endpoint changes must be sent without delay, including those of earlier commits.
     pub(super) is_urgent: bool,
     /// Nodes with a changed session message.
-    sessions: BTreeSet<String>,
+    sessions: BTreeSet<IdBuf<Node>>,
     /// Whether the session message of every node may have changed.
     all_sessions: bool,
     /// Changes to the settings and services of the HTTP proxy.
     pub(super) http: HttpChanges,
     /// IDs of the certificates whose assignment or challenge changed.
-    certificates: BTreeSet<String>,
+    certificates: BTreeSet<IdBuf<Certificate>>,
 }
 
 impl Affected {
@@ -84,13 +86,14 @@ impl Affected {
     ) {
         self.is_urgent = true;
         let networks = versions(old, service).flat_map(|service| service_networks(view, service));
-        self.mark_service(&service.id, networks);
+        self.mark_service(service.id(), networks);
 
         // Once the service is gone, its tasks count as self-contained, so their changes would never
         // make a node drop the credentials.
         let revokes_auth = action == Action::Removed && service.registry_auth.is_some();
         if revokes_auth || old.is_some_and(|old| old.registry_auth != service.registry_auth) {
-            let nodes = view.tasks_by_service(&service.id).map(|task| task.node_id.clone());
+            let nodes =
+                view.tasks_by_service(service.id()).filter_map(Task::node_id).map(Id::to_owned);
             self.nodes_with_local_changes.extend(nodes);
         }
     }
@@ -104,7 +107,7 @@ impl Affected {
 
         // The location or credentials of a backup target may have changed.
         let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());
-        self.nodes_with_local_changes.extend(operations.map(|op| op.node_id.clone()));
+        self.nodes_with_local_changes.extend(operations.map(|op| op.node_id().to_owned()));
     }
 
     fn record_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
@@ -119,7 +122,7 @@ impl Affected {
 
     /// Records the effect of a task change on the node that runs it.
     fn record_task_assignment(&mut self, view: &View, task: &Task, old: Option<&Task>) {
-        let nodes = versions(old, task).map(|task| task.node_id.clone());
+        let nodes = versions(old, task).filter_map(Task::node_id).map(Id::to_owned);
         if versions(old, task).any(lease::is_singleton) {
             self.nodes_with_lease_changes.extend(nodes.clone());
         }
@@ -127,7 +130,7 @@ impl Affected {
         if versions(old, task).all(|task| is_self_contained(view, task)) {
             self.has_task_updates |= old.is_some_and(|old| old.state() >= TaskState::Assigned);
             for node in nodes {
-                self.tasks_by_node.entry(node).or_default().insert(task.id.clone());
+                self.tasks_by_node.entry(node).or_default().insert(task.id().to_owned());
             }
         } else {
             self.nodes_with_local_changes.extend(nodes);
@@ -168,16 +171,23 @@ impl Affected {
             && old.is_some_and(|old| volume::assigned_fields(old) == volume::assigned_fields(new));
         if !is_unchanged {
             let nodes = versions(old, new).flat_map(Volume::involved_nodes);
-            self.nodes_with_local_changes.extend(nodes.map(str::to_owned));
+            self.nodes_with_local_changes.extend(nodes.map(Id::to_owned));
         }
     }
 
     fn mark_task(&mut self, task: &Task) {
-        self.mark_service(&task.service_id, task.networks.iter().map(|a| a.network_id.clone()));
+        self.mark_service(
+            task.service_id(),
+            task.networks.iter().map(|a| a.network_id().to_owned()),
+        );
     }
 
     /// Marks a service as changed for the nodes on `networks`. Has no effect if `networks` is empty.
-    fn mark_service(&mut self, service_id: &str, networks: impl Iterator<Item = String>) {
+    fn mark_service(
+        &mut self,
+        service_id: &Id<Service>,
+        networks: impl Iterator<Item = IdBuf<Network>>,
+    ) {
         let mut networks = networks.peekable();
         if networks.peek().is_some() {
             self.services.entry(service_id.to_owned()).or_default().extend(networks);
@@ -190,25 +200,25 @@ impl Affected {
         }
 
         // The session message of every node lists the managers.
-        self.sessions.insert(node.id.clone());
+        self.sessions.insert(node.id().to_owned());
         self.all_sessions |= versions(old, node).any(|node| node.manager_status.is_some());
 
         let current = (action != Action::Removed).then_some(node);
         if peer_list::differs(old, current) {
             self.is_urgent = true;
-            self.changed_peers.insert(node.id.clone());
+            self.changed_peers.insert(node.id().to_owned());
         }
 
         if old.is_none_or(|o| o.attachments != node.attachments)
             || old.is_some_and(|old| is_proxy_node(view, old) != is_proxy_node(view, node))
         {
-            self.nodes_to_recompute.insert(node.id.clone());
+            self.nodes_to_recompute.insert(node.id().to_owned());
         }
 
         // The state of a node decides whether its tasks are routable.
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
             self.is_urgent = true;
-            for task in view.tasks_by_node(&node.id) {
+            for task in view.tasks_by_node(node.id()) {
                 self.mark_task(task);
             }
         }
@@ -220,14 +230,14 @@ impl Affected {
             self.is_urgent = true;
             let attachments = versions(old, node).flat_map(|node| &node.container_attachments);
             self.mark_service(
-                &node.id,
-                attachments.map(|attachment| attachment.network_id.clone()),
+                attachments::service_id(node.id()),
+                attachments.map(|attachment| attachment.network_id().to_owned()),
             );
         }
     }
 
     /// Returns the affected nodes, or `None` if any node may be affected.
-    pub(super) fn nodes(&self) -> Option<BTreeSet<&String>> {
+    pub(super) fn nodes(&self) -> Option<BTreeSet<&IdBuf<Node>>> {
         let affects_all = self.all_nodes_have_local_changes || self.all_sessions;
         let affects_proxies =
             self.http.all || !self.http.services.is_empty() || !self.certificates.is_empty();
@@ -249,7 +259,7 @@ impl Affected {
     }
 
     /// Returns the scope of assignments to recompute for this node.
-    pub(super) fn scope_for(&self, view: &View, node_id: &str) -> Scope {
+    pub(super) fn scope_for(&self, view: &View, node_id: &Id<Node>) -> Scope {
         if self.nodes_to_recompute.contains(node_id) {
             return Scope::all();
         }
@@ -260,7 +270,7 @@ impl Affected {
             lease_changed: self.nodes_with_lease_changes.contains(node_id),
             tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
             http: self.http.all,
-            peers: self.changed_peers.iter().any(|id| id != node_id),
+            peers: self.changed_peers.iter().any(|id| *id != node_id),
             ..Scope::default()
         };
 
@@ -272,10 +282,10 @@ impl Affected {
 
         let node = view.get::<Node>(node_id);
         let attachments = node.map_or(&[][..], |node| &node.attachments);
-        let ingress_id = ingress_network(view).map(|network| &network.id);
+        let ingress_id = ingress_network(view).map(|network| network.id());
         for (service_id, networks) in &self.services {
             let is_on_network = networks.iter().any(|id| {
-                Some(id) == ingress_id || attachments.iter().any(|a| a.network_id == *id)
+                ingress_id == Some(id) || attachments.iter().any(|a| a.network_id() == *id)
             });
             if is_on_network {
                 scope.services.insert(service_id.clone());
@@ -291,7 +301,7 @@ impl Affected {
     }
 
     /// Returns whether this node's session message may have changed.
-    pub(super) fn affects_session(&self, node_id: &str) -> bool {
+    pub(super) fn affects_session(&self, node_id: &Id<Node>) -> bool {
         self.all_sessions || self.sessions.contains(node_id)
     }
 }
@@ -344,7 +354,7 @@ fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
         && old.canary == new.canary
         && old.networks == new.networks
         && !has_static_address(new)
-        && !(is_withdrawn && view.get::<Service>(&new.service_id).is_some())
+        && !(is_withdrawn && view.get::<Service>(new.service_id()).is_some())
 }
 
 /// Returns whether only the node's volume inventory changed, on which no assignment or session depends.

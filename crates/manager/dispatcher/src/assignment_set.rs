@@ -9,7 +9,8 @@ use prost::Message;
 use prost::bytes::Bytes;
 use rustc_hash::FxHashMap;
 use swarm_api::assignment_change::Action;
-use swarm_api::{Assignment, AssignmentChange, assignment};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Assignment, AssignmentChange, Node, assignment};
 use swarm_rpc::AssignmentsMessage;
 use swarm_rpc::assignments_message::Type;
 
@@ -23,7 +24,7 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 /// State of one assignments stream.
 #[derive(Debug)]
 pub(super) struct AssignmentSet {
-    node_id: String,
+    node_id: IdBuf<Node>,
     digests: FxHashMap<AssignmentKey, u64>,
     /// Number of the last peer list change sent.
     last_peer_change: u64,
@@ -32,7 +33,7 @@ pub(super) struct AssignmentSet {
 
 impl AssignmentSet {
     /// Creates the state for a new stream that continues from `version` of the session's previous stream.
-    pub(super) fn new(version: u64, node_id: &str) -> AssignmentSet {
+    pub(super) fn new(version: u64, node_id: &Id<Node>) -> AssignmentSet {
         AssignmentSet {
             node_id: node_id.to_owned(),
             digests: FxHashMap::default(),

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Assignment, Config, ConfigAssignment, EndpointAssignment, Network, NetworkAssignment, Node,
-    RegistryAuth, RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState,
-    TunnelAssignment, Volume, VolumeAssignment, assignment,
+    Assignment, Certificate, Config, ConfigAssignment, EndpointAssignment, Network,
+    NetworkAssignment, Node, RegistryAuth, RegistryAuthAssignment, Secret, SecretAssignment,
+    Service, Task, TaskState, TunnelAssignment, Volume, VolumeAssignment, assignment,
 };
 use swarm_api::{CertificateAssignment, ChallengeAssignment, HttpServiceAssignment, HttpSettings};
 use swarm_raft_store::View;
@@ -19,29 +20,29 @@ use super::volume;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentKey {
     /// Secret ID.
-    Secret(String),
+    Secret(IdBuf<Secret>),
     /// Config ID.
-    Config(String),
+    Config(IdBuf<Config>),
     /// Registry credentials for a service's image, by service ID.
-    RegistryAuth(String),
+    RegistryAuth(IdBuf<Service>),
     /// Secrets shared by all encrypted networks.
     Tunnel,
     /// Network ID.
-    Network(String),
+    Network(IdBuf<Network>),
     /// Service ID and network ID.
-    Endpoint(String, String),
+    Endpoint(IdBuf<Service>, IdBuf<Network>),
     /// Routes and backends of the HTTP proxy, by service ID.
-    HttpService(String),
+    HttpService(IdBuf<Service>),
     /// Certificate ID.
-    Certificate(String),
+    Certificate(IdBuf<Certificate>),
     /// ACME challenge ID.
-    Challenge(String),
+    Challenge(IdBuf<Certificate>),
     /// Starts the HTTP proxy, and therefore follows the rest of its configuration.
     HttpSettings,
     /// Volume ID.
-    Volume(String),
+    Volume(IdBuf<Volume>),
     /// Task ID.
-    Task(String),
+    Task(IdBuf<Task>),
 }
 
 impl AssignmentKey {
@@ -59,15 +60,15 @@ pub(super) struct Scope {
     /// Whether the node may have gained its first singleton or lost its last.
     pub(super) lease_changed: bool,
     /// IDs of changed tasks that have no dependencies.
-    pub(super) tasks: BTreeSet<String>,
+    pub(super) tasks: BTreeSet<IdBuf<Task>>,
     /// IDs of the services with changed endpoints.
-    pub(super) services: BTreeSet<String>,
+    pub(super) services: BTreeSet<IdBuf<Service>>,
     /// Whether the peer list may have changed.
     pub(super) peers: bool,
     /// All assignments of the HTTP proxy.
     pub(super) http: bool,
     /// IDs of changed certificates. A challenge has the ID of its certificate.
-    pub(super) certificates: BTreeSet<String>,
+    pub(super) certificates: BTreeSet<IdBuf<Certificate>>,
 }
 
 impl Scope {
@@ -114,7 +115,7 @@ impl Scope {
 pub(super) fn assignments_in_scope(
     view: &View,
     endpoints: &mut EndpointCache,
-    node_id: &str,
+    node_id: &Id<Node>,
     scope: &Scope,
 ) -> BTreeMap<AssignmentKey, Assignment> {
     endpoints.advance(view);
@@ -122,9 +123,9 @@ pub(super) fn assignments_in_scope(
 
     let mut assignments = BTreeMap::new();
     let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
-    for task in tasks.filter(|task| task.node_id == node_id) {
+    for task in tasks.filter(|task| task.node_id() == Some(node_id)) {
         // The view may be newer than the scope, and a task must not arrive before its volumes.
-        let volumes = task.volumes.iter().filter_map(|bound| view.get::<Volume>(&bound.volume_id));
+        let volumes = task.volumes.iter().filter_map(|bound| view.get::<Volume>(bound.volume_id()));
         add_volumes(view, node_id, volumes, &mut assignments);
         add_task(task, &mut assignments);
     }
@@ -138,7 +139,8 @@ pub(super) fn assignments_in_scope(
     }
 
     if scope.all {
-        let mut ids: Vec<String> = view.all::<Service>().map(|s| s.id.clone()).collect();
+        let mut ids: Vec<IdBuf<Service>> =
+            view.all::<Service>().map(|s| s.id().to_owned()).collect();
         ids.extend(endpoints.removed_services());
         ids.extend(endpoints.nodes_with_containers());
         for id in &ids {
@@ -154,24 +156,24 @@ pub(super) fn assignments_in_scope(
 }
 
 /// Returns the networks that the node must set up: its own attachments, the networks of its live tasks, and ingress.
-pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<String> {
-    let attached = node.attachments.iter().map(|a| &*a.network_id);
-    let live = view.tasks_by_node(&node.id).filter(|t| !t.is_terminal());
-    let used = live.flat_map(|t| t.networks.iter().map(|a| &*a.network_id));
+pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<IdBuf<Network>> {
+    let attached = node.attachments.iter().map(|a| a.network_id());
+    let live = view.tasks_by_node(node.id()).filter(|t| !t.is_terminal());
+    let used = live.flat_map(|t| t.networks.iter().map(|a| a.network_id()));
 
     // Hundreds of tasks share a few networks.
-    let networks: BTreeSet<&str> =
-        attached.chain(used).chain(ingress_network(view).map(|n| &*n.id)).collect();
-    networks.into_iter().map(str::to_owned).collect()
+    let networks: BTreeSet<&Id<Network>> =
+        attached.chain(used).chain(ingress_network(view).map(Network::id)).collect();
+    networks.into_iter().map(Id::to_owned).collect()
 }
 
 fn add_node_assignments(
     view: &View,
     node: &Node,
-    networks: &BTreeSet<String>,
+    networks: &BTreeSet<IdBuf<Network>>,
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
-    for task in view.tasks_by_node(&node.id) {
+    for task in view.tasks_by_node(node.id()) {
         if !task.is_terminal() && task.state() >= TaskState::Assigned {
             add_secrets_and_configs(view, task, assignments);
             add_registry_auth(view, task, assignments);
@@ -179,7 +181,7 @@ fn add_node_assignments(
         add_task(task, assignments);
     }
 
-    add_volumes(view, &node.id, view.all::<Volume>().chain(view.pending_delete()), assignments);
+    add_volumes(view, node.id(), view.all::<Volume>().chain(view.pending_delete()), assignments);
 
     if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
         let secrets = keys.tunnel_secrets.clone();
@@ -203,27 +205,27 @@ fn add_node_assignments(
             gateway6: network.gateway6.clone(),
             node_address: attachment.map(|a| a.address.clone()).unwrap_or_default(),
         });
-        assignments.insert(AssignmentKey::Network(network.id.clone()), to_assignment(item));
+        assignments.insert(AssignmentKey::Network(network.id().to_owned()), to_assignment(item));
     }
 }
 
 fn add_task(task: &Task, assignments: &mut BTreeMap<AssignmentKey, Assignment>) {
     if task.state() >= TaskState::Assigned {
         let item = assignment::Item::Task(task.clone());
-        assignments.insert(AssignmentKey::Task(task.id.clone()), to_assignment(item));
+        assignments.insert(AssignmentKey::Task(task.id().to_owned()), to_assignment(item));
     }
 }
 
 /// Adds those of `volumes` in which the node is involved.
 fn add_volumes<'a>(
     view: &View,
-    node_id: &str,
+    node_id: &Id<Node>,
     volumes: impl Iterator<Item = &'a Volume>,
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     for volume in volumes.filter(|volume| volume.involved_nodes().any(|id| id == node_id)) {
         let item = assignment::Item::Volume(Box::new(volume::assignment(view, volume, node_id)));
-        assignments.insert(AssignmentKey::Volume(volume.id.clone()), to_assignment(item));
+        assignments.insert(AssignmentKey::Volume(volume.id().to_owned()), to_assignment(item));
     }
 }
 
@@ -234,15 +236,20 @@ fn add_registry_auth(
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     let Some(auth) = registry_auth(view, task) else { return };
-    let service_id = task.service_id.clone();
-    assignments.entry(AssignmentKey::RegistryAuth(service_id.clone())).or_insert_with(|| {
-        let auth = Some(auth.clone());
-        to_assignment(assignment::Item::RegistryAuth(RegistryAuthAssignment { service_id, auth }))
-    });
+    assignments.entry(AssignmentKey::RegistryAuth(task.service_id().to_owned())).or_insert_with(
+        || {
+            let service_id = task.service_id.clone();
+            let auth = Some(auth.clone());
+            to_assignment(assignment::Item::RegistryAuth(RegistryAuthAssignment {
+                service_id,
+                auth,
+            }))
+        },
+    );
 }
 
 fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
-    view.get::<Service>(&task.service_id)?.registry_auth.as_ref()
+    view.get::<Service>(task.service_id())?.registry_auth.as_ref()
 }
 
 /// Returns whether the task needs no secrets, configs or credentials, and uses only networks that its node is already
@@ -255,7 +262,7 @@ pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     }
 
     task.networks.iter().all(|network| {
-        let node = view.get::<Node>(&task.node_id);
+        let node = view.node_of(task);
         node.is_some_and(|node| node.attachments.iter().any(|a| a.network_id == network.network_id))
     })
 }
@@ -268,28 +275,28 @@ fn add_secrets_and_configs(
 ) {
     let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
 
-    for id in container.secrets.iter().map(|r| &r.secret_id) {
-        let key = AssignmentKey::Secret(id.clone());
+    for id in container.secrets.iter().map(|r| r.secret_id()) {
+        let key = AssignmentKey::Secret(id.to_owned());
         let Some(secret) = view.get::<Secret>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = secret.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
             to_assignment(assignment::Item::Secret(SecretAssignment {
-                id: id.clone(),
+                id: id.into(),
                 data: spec.data,
                 is_template,
             }))
         });
     }
 
-    for id in container.configs.iter().map(|r| &r.config_id) {
-        let key = AssignmentKey::Config(id.clone());
+    for id in container.configs.iter().map(|r| r.config_id()) {
+        let key = AssignmentKey::Config(id.to_owned());
         let Some(config) = view.get::<Config>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = config.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
             to_assignment(assignment::Item::Config(ConfigAssignment {
-                id: id.clone(),
+                id: id.into(),
                 data: spec.data,
                 is_template,
             }))
@@ -299,12 +306,12 @@ fn add_secrets_and_configs(
 
 fn add_endpoints(
     endpoints: &mut EndpointCache,
-    service_id: &str,
-    networks: &BTreeSet<String>,
+    service_id: &Id<Service>,
+    networks: &BTreeSet<IdBuf<Network>>,
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
-    for endpoint in endpoints.get(service_id).iter().filter(|e| networks.contains(&e.network_id)) {
-        let key = AssignmentKey::Endpoint(service_id.to_owned(), endpoint.network_id.clone());
+    for endpoint in endpoints.get(service_id).iter().filter(|e| networks.contains(e.network_id())) {
+        let key = AssignmentKey::Endpoint(service_id.to_owned(), endpoint.network_id().to_owned());
         assignments.insert(key, to_assignment(assignment::Item::Endpoint(endpoint.clone())));
     }
 }
@@ -317,33 +324,40 @@ pub(super) fn to_assignment(item: assignment::Item) -> Assignment {
 pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
     use assignment::Item;
     to_assignment(match key.clone() {
-        AssignmentKey::Secret(id) => Item::Secret(SecretAssignment { id, ..Default::default() }),
-        AssignmentKey::Config(id) => Item::Config(ConfigAssignment { id, ..Default::default() }),
+        AssignmentKey::Secret(id) => {
+            Item::Secret(SecretAssignment { id: id.into(), ..Default::default() })
+        }
+        AssignmentKey::Config(id) => {
+            Item::Config(ConfigAssignment { id: id.into(), ..Default::default() })
+        }
         AssignmentKey::RegistryAuth(service_id) => {
-            Item::RegistryAuth(RegistryAuthAssignment { service_id, auth: None })
+            Item::RegistryAuth(RegistryAuthAssignment { service_id: service_id.into(), auth: None })
         }
         AssignmentKey::Tunnel => Item::Tunnel(TunnelAssignment::default()),
-        AssignmentKey::Network(id) => Item::Network(NetworkAssignment { id, ..Default::default() }),
+        AssignmentKey::Network(id) => {
+            Item::Network(NetworkAssignment { id: id.into(), ..Default::default() })
+        }
         AssignmentKey::Endpoint(service_id, network_id) => Item::Endpoint(EndpointAssignment {
             id: format!("{service_id}/{network_id}"),
-            service_id,
-            network_id,
+            service_id: service_id.into(),
+            network_id: network_id.into(),
             ..Default::default()
         }),
-        AssignmentKey::HttpService(service_id) => {
-            Item::HttpService(HttpServiceAssignment { service_id, ..Default::default() })
-        }
+        AssignmentKey::HttpService(service_id) => Item::HttpService(HttpServiceAssignment {
+            service_id: service_id.into(),
+            ..Default::default()
+        }),
         AssignmentKey::Certificate(id) => {
-            Item::Certificate(CertificateAssignment { id, ..Default::default() })
+            Item::Certificate(CertificateAssignment { id: id.into(), ..Default::default() })
         }
         AssignmentKey::Challenge(id) => {
-            Item::Challenge(ChallengeAssignment { id, ..Default::default() })
+            Item::Challenge(ChallengeAssignment { id: id.into(), ..Default::default() })
         }
         AssignmentKey::HttpSettings => Item::HttpSettings(HttpSettings::default()),
         AssignmentKey::Volume(id) => Item::Volume(Box::new(VolumeAssignment {
-            volume: Some(Volume { id, ..Default::default() }),
+            volume: Some(Volume { id: id.into(), ..Default::default() }),
             repository: None,
         })),
-        AssignmentKey::Task(id) => Item::Task(Task { id, ..Default::default() }),
+        AssignmentKey::Task(id) => Item::Task(Task { id: id.into(), ..Default::default() }),
     })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::assignment::Item;
+use swarm_api::id::IdBuf;
 use swarm_api::{Assignment, Certificate, CertificateAssignment, ChallengeAssignment};
 use swarm_raft_store::{Action, Change, View};
 
@@ -23,11 +24,11 @@ pub(super) fn add_assignments(
     for certificate in certificates {
         let (served, challenge) = assigned(certificate);
         if let Some(served) = served {
-            let key = AssignmentKey::Certificate(served.id.clone());
+            let key = AssignmentKey::Certificate(certificate.id().to_owned());
             assignments.insert(key, to_assignment(Item::Certificate(served)));
         }
         if let Some(challenge) = challenge {
-            let key = AssignmentKey::Challenge(challenge.id.clone());
+            let key = AssignmentKey::Challenge(IdBuf::new(&challenge.id));
             assignments.insert(key, to_assignment(Item::Challenge(challenge.clone())));
         }
     }
@@ -51,9 +52,9 @@ fn assigned(
 }
 
 /// Returns the ID of the certificate if the change affects its assignment or its challenge.
-pub(super) fn changed_id(change: &Change) -> Option<String> {
+pub(super) fn changed_id(change: &Change) -> Option<IdBuf<Certificate>> {
     let new = change.object::<Certificate>()?;
     let is_changed =
         change.action != Action::Updated || change.old().map(assigned) != Some(assigned(new));
-    is_changed.then(|| new.id.clone())
+    is_changed.then(|| new.id().to_owned())
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_api::id::IdBuf;
 use swarm_api::{Certificate, Node};
 use tokio::time::timeout;
 
@@ -22,16 +23,17 @@ pub(super) async fn publish_challenges(shared: &Shared) -> bool {
         .filter(|certificate| {
             certificate.order.as_ref().is_some_and(|order| order.response.is_some())
         })
-        .map(|certificate| certificate.id.clone())
+        .map(|certificate| certificate.id().to_owned())
         .collect();
     let scope = Scope { certificates, ..Scope::default() };
 
     let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
-    let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone(), &scope)).collect();
+    let waits: Vec<_> =
+        proxies.map(|node| publish_to(shared, node.id().to_owned(), &scope)).collect();
     join_all(waits).await.contains(&true)
 }
 
-async fn publish_to(shared: &Shared, node_id: String, scope: &Scope) -> bool {
+async fn publish_to(shared: &Shared, node_id: IdBuf<Node>, scope: &Scope) -> bool {
     let is_applied = timeout(ACKNOWLEDGE_TIMEOUT, wait_applied(shared, &node_id, scope)).await;
     is_applied.is_ok() && shared.store.view().get::<Node>(&node_id).is_some_and(is_serving)
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::Node;
+use swarm_api::id::Id;
+use swarm_api::{Network, Node, Task};
 use swarm_rpc::AwaitDrainedRequest;
 use tokio::time::{sleep, timeout};
 
@@ -25,31 +26,42 @@ const REQUEST_WAIT: Duration = Duration::from_secs(1);
 /// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
 pub(super) async fn wait_drained(
     shared: &Shared,
-    node_id: &str,
+    node_id: &Id<Node>,
     request: &AwaitDrainedRequest,
 ) -> bool {
     let view = shared.store.view();
     let Some(caller) = view.get::<Node>(node_id) else { return false };
-    if !view.tasks_by_node(node_id).any(|task| task.service_id == request.service_id) {
+    let service_id = Id::new(&request.service_id);
+    if !view.tasks_by_node(node_id).any(|task| task.service_id() == service_id) {
         return false;
     }
 
     let caller_networks = node_networks(&view, caller);
-    let networks: BTreeSet<&String> =
-        request.network_ids.iter().filter(|id| caller_networks.contains(*id)).collect();
+    let networks: BTreeSet<&Id<Network>> = request
+        .network_ids
+        .iter()
+        .map(|id| Id::new(id))
+        .filter(|id| caller_networks.contains(*id))
+        .collect();
     let affected = view
         .all::<Node>()
-        .filter(|node| node_networks(&view, node).iter().any(|id| networks.contains(id)));
+        .filter(|node| node_networks(&view, node).iter().any(|id| networks.contains(&**id)));
 
-    let services = BTreeSet::from([request.service_id.clone()]);
+    let services = BTreeSet::from([service_id.to_owned()]);
     let scope = Scope { services, ..Scope::default() };
-    let nodes = affected.map(|node| drain_node(shared, &node.id, &scope, &request.task_id));
+    let nodes =
+        affected.map(|node| drain_node(shared, node.id(), &scope, Id::new(&request.task_id)));
     join_all(nodes).await.contains(&true)
 }
 
 /// Waits until the node has applied `scope`. Returns whether it still has requests to the task, in
 /// flight or in its HTTP proxy.
-async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str) -> bool {
+async fn drain_node(
+    shared: &Shared,
+    node_id: &Id<Node>,
+    scope: &Scope,
+    task_id: &Id<Task>,
+) -> bool {
     wait_applied(shared, node_id, scope).await;
 
     let Some(session) = shared.sessions.get(node_id) else {
@@ -60,7 +72,7 @@ async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str
 }
 
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
-pub(super) async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
+pub(super) async fn wait_applied(shared: &Shared, node_id: &Id<Node>, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
         // If the session closes first, the wait is repeated with the node's next session.
         let change = session.queue_changes(scope.clone());
@@ -71,7 +83,7 @@ pub(super) async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) 
 }
 
 /// Waits for the node to have an active session. Returns `None` if the node is down or removed.
-async fn wait_for_session(shared: &Shared, node_id: &str) -> Option<Arc<Session>> {
+async fn wait_for_session(shared: &Shared, node_id: &Id<Node>) -> Option<Arc<Session>> {
     loop {
         let session = shared.sessions.get(node_id).filter(|s| !s.closed.is_cancelled());
         if session.is_some() {

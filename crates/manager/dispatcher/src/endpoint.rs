@@ -1,11 +1,12 @@
 //! Service endpoint assignments: addresses, names and backends per network. They are identical for all nodes and computed once.
 
-mod attachments;
+pub(crate) mod attachments;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Backend, DnsScope, EndpointAssignment, Network, NetworkAttachment, Node, PublishMode, Service,
     ServiceSpec, Task, TaskState, id, stack,
@@ -22,11 +23,11 @@ const CONTAINER_ID_LEN: usize = 64;
 pub(super) struct EndpointCache {
     view: View,
     /// Contains only existing services and removed services with running tasks.
-    by_service: HashMap<String, Arc<[EndpointAssignment]>>,
+    by_service: HashMap<IdBuf<Service>, Arc<[EndpointAssignment]>>,
     /// IDs of removed services that may still have running tasks.
-    removed_services: BTreeSet<String>,
+    removed_services: BTreeSet<IdBuf<Service>>,
     /// IDs of nodes with attached containers.
-    nodes_with_containers: BTreeSet<String>,
+    nodes_with_containers: BTreeSet<IdBuf<Node>>,
 }
 
 impl EndpointCache {
@@ -49,7 +50,7 @@ impl EndpointCache {
 
         for (old, new) in view.changes_since::<Service>(&before) {
             if let Some(service) = old.or(new) {
-                self.invalidate(&service.id);
+                self.invalidate(service.id());
             }
         }
 
@@ -58,7 +59,7 @@ impl EndpointCache {
             let new_backends = new.into_iter().flat_map(|task| task_backends(view, task));
             if !old_backends.eq(new_backends) {
                 for task in old.into_iter().chain(new) {
-                    self.invalidate(&task.service_id);
+                    self.invalidate(task.service_id());
                 }
             }
         }
@@ -66,13 +67,13 @@ impl EndpointCache {
         for (old, new) in view.changes_since::<Node>(&before) {
             let Some(node) = old.or(new) else { continue };
             if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
-                for task in view.tasks_by_node(&node.id) {
-                    self.invalidate(&task.service_id);
+                for task in view.tasks_by_node(node.id()) {
+                    self.invalidate(task.service_id());
                 }
             }
 
             // The node's attached containers may have changed.
-            self.invalidate(&node.id);
+            self.invalidate(attachments::service_id(node.id()));
         }
     }
 
@@ -81,14 +82,14 @@ impl EndpointCache {
 
         // A service that was removed before the first view is known only from its tasks.
         if before.version() == 0 {
-            let owners = view.first_task_per_service().map(|task| &task.service_id);
+            let owners = view.first_task_per_service().map(|task| task.service_id());
             let removed = owners.filter(|id| view.get::<Service>(id).is_none());
-            return self.removed_services.extend(removed.cloned());
+            return self.removed_services.extend(removed.map(Id::to_owned));
         }
 
         for change in view.changes_since::<Service>(before) {
             if let (Some(removed), None) = change {
-                self.removed_services.insert(removed.id.clone());
+                self.removed_services.insert(removed.id().to_owned());
             }
         }
     }
@@ -96,23 +97,23 @@ impl EndpointCache {
     fn track_nodes_with_containers(&mut self, before: &View) {
         for (old, new) in self.view.changes_since::<Node>(before) {
             if let Some(node) = old {
-                self.nodes_with_containers.remove(&node.id);
+                self.nodes_with_containers.remove(node.id());
             }
             if let Some(node) = new
                 && !node.container_attachments.is_empty()
             {
-                self.nodes_with_containers.insert(node.id.clone());
+                self.nodes_with_containers.insert(node.id().to_owned());
             }
         }
     }
 
     /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of these containers.
-    pub(super) fn nodes_with_containers(&self) -> impl Iterator<Item = String> + use<> {
-        self.nodes_with_containers.clone().into_iter()
+    pub(super) fn nodes_with_containers(&self) -> impl Iterator<Item = IdBuf<Service>> {
+        self.nodes_with_containers.iter().map(|id| attachments::service_id(id).to_owned())
     }
 
     /// Returns the IDs of removed services that still have running tasks.
-    pub(super) fn removed_services(&mut self) -> Vec<String> {
+    pub(super) fn removed_services(&mut self) -> Vec<IdBuf<Service>> {
         let view = &self.view;
         // Include tasks on unreachable nodes, which may recover before the tasks are orphaned.
         self.removed_services
@@ -120,20 +121,20 @@ impl EndpointCache {
         self.removed_services.iter().cloned().collect()
     }
 
-    fn invalidate(&mut self, service_id: &str) {
+    fn invalidate(&mut self, service_id: &Id<Service>) {
         self.by_service.remove(service_id);
     }
 
     /// Returns the per-network endpoints of a service, or of a node's attached containers.
-    pub(super) fn get(&mut self, service_id: &str) -> Arc<[EndpointAssignment]> {
+    pub(super) fn get(&mut self, service_id: &Id<Service>) -> Arc<[EndpointAssignment]> {
         if let Some(cached) = self.by_service.get(service_id) {
             return Arc::clone(cached);
         }
 
         let endpoints = match find_service(&self.view, service_id) {
             Some(service) => service_endpoints(&self.view, &service),
-            None if self.nodes_with_containers.contains(service_id) => {
-                attachments::node_endpoints(&self.view, service_id)
+            None if self.nodes_with_containers.contains(attachments::node_id(service_id)) => {
+                attachments::node_endpoints(&self.view, attachments::node_id(service_id))
             }
             None => return Arc::default(),
         };
@@ -146,7 +147,7 @@ impl EndpointCache {
 
 /// Returns the service. A removed service is reconstructed from its latest routable task, so that names and addresses
 /// keep working until its tasks have stopped.
-fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>> {
+fn find_service<'a>(view: &'a View, service_id: &Id<Service>) -> Option<Cow<'a, Service>> {
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
     }
@@ -164,7 +165,7 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
         ..ServiceSpec::default()
     };
 
-    let id = service_id.to_owned();
+    let id = service_id.into();
     let is_scoped = view.tasks_by_service(service_id).any(|task| task.dns_scoped);
     let dns_scope = is_scoped.then(DnsScope::default);
     Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
@@ -172,14 +173,14 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
 
 /// Returns the service's endpoint on each of its networks, ordered by network ID.
 pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignment> {
-    let mut backends: BTreeMap<String, Vec<Backend>> = BTreeMap::new();
+    let mut backends: BTreeMap<IdBuf<Network>, Vec<Backend>> = BTreeMap::new();
     for (network_id, backend) in
-        view.tasks_by_service(&service.id).flat_map(|task| task_backends(view, task))
+        view.tasks_by_service(service.id()).flat_map(|task| task_backends(view, task))
     {
         backends.entry(network_id.to_owned()).or_default().push(backend);
     }
 
-    let has_static_addresses = view.tasks_by_service(&service.id).any(has_static_address);
+    let has_static_addresses = view.tasks_by_service(service.id()).any(has_static_address);
     for backends in backends.values_mut() {
         if has_static_addresses {
             remove_superseded(view, backends);
@@ -204,7 +205,7 @@ pub(super) fn has_static_address(task: &Task) -> bool {
 fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
     // The task that should run comes first and keeps the address.
     backends.sort_by_key(|backend| {
-        let task = view.get::<Task>(&backend.task_id);
+        let task = view.get::<Task>(backend.task_id());
         std::cmp::Reverse(task.map(|task| (task.should_run(), task.state())))
     });
 
@@ -221,11 +222,11 @@ fn build_endpoint(
     view: &View,
     service: &Service,
     backends: Vec<Backend>,
-    network_id: String,
+    network_id: IdBuf<Network>,
 ) -> EndpointAssignment {
     let state = service.endpoint.as_ref();
     let virtual_ips = state.map_or(&[][..], |e| &e.virtual_ips);
-    let vip = virtual_ips.iter().find(|v| v.network_id == network_id);
+    let vip = virtual_ips.iter().find(|v| v.network_id() == network_id);
 
     // A node would reject the ingress ports of all services if one had target port 0.
     let valid_ports = state.map_or(&[][..], |e| &e.ports).iter().filter(|p| p.target != 0).cloned();
@@ -249,7 +250,7 @@ fn build_endpoint(
         virtual_ip: vip.map(|vip| vip.address.clone()).unwrap_or_default(),
         aliases: configs
             .iter()
-            .filter(|c| c.target == network_id)
+            .filter(|c| c.network_id() == network_id)
             .flat_map(|c| c.aliases.iter().cloned())
             .collect(),
         backends,
@@ -259,21 +260,24 @@ fn build_endpoint(
         idle_timeout: endpoint_spec.idle_timeout,
         dns_scoped: service.dns_scope.is_some(),
         exported_names: exported_names(service, &network_id),
-        network_id,
-        pending_delete: view.get::<Service>(&service.id).is_none(),
+        network_id: network_id.into(),
+        pending_delete: view.get::<Service>(service.id()).is_none(),
         stack: stack::namespace(annotations).to_owned(),
     }
 }
 
 /// Returns the names of a scoped service that other stacks can resolve on a network.
-fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
+fn exported_names(service: &Service, network_id: &Id<Network>) -> Vec<String> {
     let Some(scope) = &service.dns_scope else { return Vec::new() };
-    let granted = scope.granted.iter().filter(|granted| granted.network_id == network_id);
+    let granted = scope.granted.iter().filter(|granted| granted.network_id == network_id.as_str());
     scope.owned.iter().chain(granted.map(|granted| &granted.name)).cloned().collect()
 }
 
 /// Returns the task's backend on each network where it is reachable.
-fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
+fn task_backends<'a>(
+    view: &'a View,
+    task: &'a Task,
+) -> impl Iterator<Item = (&'a Id<Network>, Backend)> {
     // A static address belongs to the previous task until this one is allowed to start.
     let is_waiting = task.desired_state() == TaskState::Ready && has_static_address(task);
 
@@ -282,7 +286,7 @@ fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'
         .filter(move |a| {
             !a.address.is_empty() && !a.detaching && !is_waiting && is_routable(view, task)
         })
-        .map(|a| (a.network_id.as_str(), backend(view, task, a)))
+        .map(|a| (a.network_id(), backend(view, task, a)))
 }
 
 fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend {
@@ -291,7 +295,7 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
     let starting = !task.canary && is_starting(view, task);
     let names =
         container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
-    let config = task.spec.as_deref().and_then(|s| s.static_attachment(&attachment.network_id));
+    let config = task.spec.as_deref().and_then(|s| s.static_attachment(attachment.network_id()));
 
     Backend {
         static_ipv6: config.map(|config| config.ipv6_address.clone()).unwrap_or_default(),
@@ -333,7 +337,7 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
     }
 
     let service = task.service_annotations.clone().unwrap_or_default();
-    let node = view.get::<Node>(&task.node_id);
+    let node = view.node_of(task);
     let platform = node.and_then(|n| n.description.as_ref()?.platform.clone()).unwrap_or_default();
     let context = template::Context {
         service_id: task.service_id.clone(),
@@ -363,7 +367,7 @@ pub(super) fn is_routable(view: &View, task: &Task) -> bool {
 }
 
 fn is_node_down(view: &View, task: &Task) -> bool {
-    view.get::<Node>(&task.node_id).is_none_or(Node::is_down)
+    view.node_of(task).is_none_or(Node::is_down)
 }
 
 /// Returns whether the task accepts requests. A task being stopped becomes unready first, and its agent stops it
@@ -372,7 +376,7 @@ fn is_node_down(view: &View, task: &Task) -> bool {
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
     let is_stopping = task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
-        && !(is_stopping && view.get::<Service>(&task.service_id).is_some())
+        && !(is_stopping && view.get::<Service>(task.service_id()).is_some())
         && task.status.as_ref().is_none_or(|status| !status.stopping)
         && !is_node_down(view, task)
 }
@@ -392,21 +396,21 @@ pub(super) fn is_starting(view: &View, task: &Task) -> bool {
 }
 
 /// Returns the networks on which the service is registered, with or without tasks.
-pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<String> {
+pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<IdBuf<Network>> {
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| &c.target);
+    let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| c.network_id());
     let targets = targets.filter(|id| {
         view.get_including_deleted::<Network>(id)
             .is_some_and(|n| !n.subnet.is_empty() || n.is_configured_per_node())
     });
 
     let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
-    let mut networks: BTreeSet<String> =
-        targets.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
+    let mut networks: BTreeSet<IdBuf<Network>> =
+        targets.chain(virtual_ips.iter().map(|v| v.network_id())).map(Id::to_owned).collect();
 
     let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     if ports.iter().any(|p| p.mode() == PublishMode::Ingress) {
-        networks.extend(ingress_network(view).map(|n| n.id.clone()));
+        networks.extend(ingress_network(view).map(|n| n.id().to_owned()));
     }
     networks
 }
@@ -415,7 +419,7 @@ pub(super) fn ingress_network(view: &View) -> Option<&Network> {
     view.all::<Network>().find(|n| n.is_ingress())
 }
 
-fn is_ingress(view: &View, network_id: &str) -> bool {
+fn is_ingress(view: &View, network_id: &Id<Network>) -> bool {
     view.get::<Network>(network_id).is_some_and(Network::is_ingress)
 }
 

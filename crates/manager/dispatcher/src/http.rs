@@ -6,6 +6,7 @@ mod service;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::assignment::Item;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Assignment, HttpServiceAssignment, Network, Node, Secret, Service, Task};
 use swarm_raft_store::View;
 
@@ -21,7 +22,7 @@ pub(super) struct HttpChanges {
     /// Whether the settings changed, the first route was added or the last one was removed.
     pub(super) all: bool,
     /// IDs of the services whose assignment was added, changed or removed.
-    pub(super) services: BTreeSet<String>,
+    pub(super) services: BTreeSet<IdBuf<Service>>,
 }
 
 /// The proxy's assignments for one view.
@@ -29,9 +30,9 @@ pub(super) struct HttpChanges {
 pub(super) struct HttpCache {
     view: View,
     /// Assignments of the routed services and of their forward authentication targets.
-    services: BTreeMap<String, HttpServiceAssignment>,
+    services: BTreeMap<IdBuf<Service>, HttpServiceAssignment>,
     /// IDs of the services whose routes refer to a secret or another service.
-    referrers: BTreeSet<String>,
+    referrers: BTreeSet<IdBuf<Service>>,
     changes: HttpChanges,
 }
 
@@ -63,7 +64,7 @@ impl HttpCache {
     /// Adds the node's assignments within `scope`.
     pub(super) fn add_assignments(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         scope: &Scope,
         assignments: &mut BTreeMap<AssignmentKey, Assignment>,
     ) {
@@ -88,12 +89,12 @@ impl HttpCache {
     }
 
     /// Returns the IDs of the services whose assignment may differ from that in `before`.
-    fn outdated_services(&self, before: &View) -> BTreeSet<String> {
+    fn outdated_services(&self, before: &View) -> BTreeSet<IdBuf<Service>> {
         let view = &self.view;
         let mut outdated = BTreeSet::new();
         let mut references_may_differ = false;
         for (old, new) in view.changes_since::<Service>(before) {
-            outdated.extend(old.or(new).map(|service| service.id.clone()));
+            outdated.extend(old.or(new).map(|service| service.id().to_owned()));
             references_may_differ |= service::reference_may_differ(old, new);
         }
         if self.services.is_empty() {
@@ -106,7 +107,7 @@ impl HttpCache {
 
         // All backend addresses are in the ingress network.
         if view.changes_since::<Network>(before).next().is_some()
-            && ingress_network(view).map(|n| &n.id) != ingress_network(before).map(|n| &n.id)
+            && ingress_network(view).map(|n| n.id()) != ingress_network(before).map(|n| n.id())
         {
             outdated.extend(self.services.keys().cloned());
         }
@@ -117,9 +118,9 @@ impl HttpCache {
             .changes_since::<Node>(before)
             .filter(|(old, new)| old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down))
             .filter_map(|(old, new)| old.or(new));
-        for task in changed_tasks.chain(changed_nodes.flat_map(|n| view.tasks_by_node(&n.id))) {
-            if self.services.contains_key(&task.service_id) {
-                outdated.insert(task.service_id.clone());
+        for task in changed_tasks.chain(changed_nodes.flat_map(|n| view.tasks_by_node(n.id()))) {
+            if self.services.contains_key(task.service_id()) {
+                outdated.insert(task.service_id().to_owned());
             }
         }
 
@@ -127,7 +128,7 @@ impl HttpCache {
     }
 
     /// Stores or removes the assignment of a service.
-    fn update(&mut self, id: String, new: Option<HttpServiceAssignment>) {
+    fn update(&mut self, id: IdBuf<Service>, new: Option<HttpServiceAssignment>) {
         if self.services.get(&id) == new.as_ref() {
             return;
         }
@@ -147,6 +148,6 @@ impl HttpCache {
 }
 
 fn keyed_assignment(service: &HttpServiceAssignment) -> (AssignmentKey, Assignment) {
-    let key = AssignmentKey::HttpService(service.service_id.clone());
+    let key = AssignmentKey::HttpService(service.service_id().to_owned());
     (key, to_assignment(Item::HttpService(service.clone())))
 }

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use swarm_access::managers::Managers;
-use swarm_api::{Task, TaskState};
+use swarm_api::id::Id;
+use swarm_api::{Node, Task, TaskState};
 use swarm_orchestrator::lease::{LEASE_DURATION, is_singleton};
 use swarm_raft_store::View;
 
@@ -12,17 +13,17 @@ use swarm_raft_store::View;
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns whether the node has singleton tasks.
-pub(crate) fn is_needed(view: &View, node_id: &str) -> bool {
+pub(crate) fn is_needed(view: &View, node_id: &Id<Node>) -> bool {
     view.tasks_by_node(node_id).any(needs_lease)
 }
 
 /// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm leadership, because another
 /// leader may have marked the node down.
-pub(crate) async fn grant(managers: &Managers, node_id: &str) -> Option<Duration> {
+pub(crate) async fn grant(managers: &Managers, node_id: &Id<Node>) -> Option<Duration> {
     match managers.read_barrier().await {
         Ok(()) => Some(LEASE_DURATION),
         Err(error) => {
-            tracing::warn!(node = node_id, %error, "failed to renew singleton lease");
+            tracing::warn!(node = node_id.as_str(), %error, "failed to renew singleton lease");
             None
         }
     }

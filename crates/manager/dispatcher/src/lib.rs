@@ -45,8 +45,9 @@ use parking_lot::Mutex;
 use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
-use swarm_api::time::{to_nanos, to_proto};
-use swarm_api::{RejectedStatus, Task, TaskStatusUpdate};
+use swarm_api::id::Id;
+use swarm_api::time::{UnixTime, to_proto};
+use swarm_api::{Node, RejectedStatus, Task, TaskStatusUpdate};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Subscription};
 use swarm_rpc::{
@@ -223,12 +224,12 @@ impl Dispatcher {
     /// Removes updates for tasks assigned to other nodes and returns them as rejections.
     fn reject_foreign_updates(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         updates: &mut Vec<TaskStatusUpdate>,
     ) -> Vec<RejectedStatus> {
         let view = self.shared.store.view();
         let foreign = updates.extract_if(.., |update| {
-            view.get::<Task>(&update.task_id).is_some_and(|task| task.node_id != *node_id)
+            view.get::<Task>(update.task_id()).is_some_and(|task| task.node_id() != Some(node_id))
         });
 
         let mut rejected = Vec::new();
@@ -269,7 +270,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // Acquired before the session opens, so that its deadline does not run during the wait.
         let _permit = shared.registrations.acquire().await;
         if is_removed(&shared.store.view(), &node_id) {
-            return Err(ApiError::NodeRemoved(node_id).into());
+            return Err(ApiError::NodeRemoved(node_id.into()).into());
         }
 
         let remote = request.remote_addr().map(|addr| addr.ip());
@@ -300,7 +301,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         register::ensure_ready(&self.shared, &session).await?;
 
         let request = request.into_inner();
-        let now = self.shared.clock.now_nanos();
+        let now = self.shared.clock.now();
         if let Some(report) = &request.problems {
             problems::record(&session, report, now);
         }
@@ -321,7 +322,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             description: request.description,
             tls: request.tls,
             tunnel_keys: request.tunnel_keys,
-            skew_ms: request.sent_at.map(|sent| to_nanos(&sent).saturating_sub(now) / 1_000_000),
+            skew_ms: request.sent_at.map(|sent| {
+                UnixTime::from(sent).as_nanos().saturating_sub(now.as_nanos()) / 1_000_000
+            }),
             disk: request.disk,
         };
 
@@ -395,7 +398,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         request: Request<WakeServiceRequest>,
     ) -> Result<Response<WakeServiceResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
-        wake::wake_service(&self.shared, &session, &request.get_ref().service_id).await?;
+        wake::wake_service(&self.shared, &session, Id::new(&request.get_ref().service_id)).await?;
         Ok(Response::new(WakeServiceResponse {}))
     }
 

@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use swarm_api::time::{from_nanos, to_std_or};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{Node, NodeState};
 use swarm_raft_store::{StoreError, View};
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ pub(super) fn heartbeat_timeout(view: &View) -> Duration {
 
 /// Marks unresponsive nodes down. Runs until the store fails permanently.
 pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchError> {
-    let mut missing_since: HashMap<String, Instant> = HashMap::new();
+    let mut missing_since: HashMap<IdBuf<Node>, Instant> = HashMap::new();
     // No node has a session when a term starts.
     let mut has_missing_nodes = true;
     loop {
@@ -74,7 +75,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         }
 
         let view = shared.store.view();
-        let mut down: Vec<String> = Vec::new();
+        let mut down: Vec<IdBuf<Node>> = Vec::new();
         for session in shared.sessions.overdue() {
             if shared.sessions.close(&session) {
                 down.push(session.node_id.clone());
@@ -84,7 +85,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {
-            let has_no_session = |id: &str| !shared.sessions.contains(id);
+            let has_no_session = |id: &Id<Node>| !shared.sessions.contains(id);
             update_states(shared, &down, NodeState::NodeDown, "heartbeat failure", has_no_session)
                 .await?;
         }
@@ -101,14 +102,14 @@ fn check_delay(period: Duration, remaining: Option<Duration>) -> Duration {
 fn missing_nodes(
     shared: &Shared,
     view: &View,
-    missing_since: &mut HashMap<String, Instant>,
-) -> Vec<String> {
+    missing_since: &mut HashMap<IdBuf<Node>, Instant>,
+) -> Vec<IdBuf<Node>> {
     let missing: Vec<&Node> = view
         .all::<Node>()
-        .filter(|node| !node.is_down() && !shared.sessions.contains(&node.id))
+        .filter(|node| !node.is_down() && !shared.sessions.contains(node.id()))
         .collect();
-    let missing_ids: HashSet<&str> = missing.iter().map(|node| node.id.as_str()).collect();
-    missing_since.retain(|id, _| missing_ids.contains(id.as_str()));
+    let missing_ids: HashSet<&Id<Node>> = missing.iter().map(|node| node.id()).collect();
+    missing_since.retain(|id, _| missing_ids.contains(&**id));
 
     let default_limit = heartbeat_timeout(view) + DISCOVERY_GRACE;
     let now = Instant::now();
@@ -120,21 +121,21 @@ fn missing_nodes(
         };
 
         // The grace period starts when this leader first finds the node without a session.
-        let since = *missing_since.entry(node.id.clone()).or_insert(now);
+        let since = *missing_since.entry(node.id().to_owned()).or_insert(now);
         if now.duration_since(since) >= limit {
-            overdue.push(node.id.clone());
+            overdue.push(node.id().to_owned());
         }
     }
     overdue
 }
 
 /// Sets the node's state and message, and records the transition time.
-pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64) {
+pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: UnixTime) {
     let is_transition = node.state() != to;
     let status = node.status.get_or_insert_default();
     if is_transition {
         status.set_state(to);
-        status.since = Some(from_nanos(now));
+        status.since = Some(now.into());
     }
     message.clone_into(&mut status.message);
 }
@@ -142,12 +143,12 @@ pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: i64)
 /// Writes the new state for each node that still satisfies `still_applies`. Transient errors are retried in the next round.
 pub(super) async fn update_states(
     shared: &Shared,
-    nodes: &[String],
+    nodes: &[IdBuf<Node>],
     to: NodeState,
     message: &str,
-    still_applies: impl Fn(&str) -> bool + Sync,
+    still_applies: impl Fn(&Id<Node>) -> bool + Sync,
 ) -> Result<(), DispatchError> {
-    let now = shared.clock.now_nanos();
+    let now = shared.clock.now();
     let result = shared
         .store
         .transact(now, |tx| {

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_api::{Node, Task, TaskState};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Network, Node, Service, Task, TaskState};
 use swarm_raft_store::View;
 use tokio::time::Instant;
 
@@ -22,11 +23,11 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     /// Delayed services, each with its affected networks.
-    services: BTreeMap<String, BTreeSet<String>>,
+    services: BTreeMap<IdBuf<Service>, BTreeSet<IdBuf<Network>>>,
     /// Delayed services whose backends in the HTTP proxy changed too.
-    routed: BTreeSet<String>,
+    routed: BTreeSet<IdBuf<Service>>,
     /// Services in transition of which a ready task has been sent.
-    serving: BTreeSet<String>,
+    serving: BTreeSet<IdBuf<Service>>,
     /// Earliest time of the next update that is not urgent.
     next_update: Option<Instant>,
 }
@@ -62,7 +63,7 @@ impl Pacer {
     }
 
     /// Records the state of a changed service. Returns whether its update can wait for further changes.
-    fn observe(&mut self, view: &View, id: &str) -> bool {
+    fn observe(&mut self, view: &View, id: &Id<Service>) -> bool {
         let in_transition = view.tasks_by_service(id).any(|task| is_in_transition(view, task));
         if in_transition && view.tasks_by_service(id).any(|task| is_ready(view, task)) {
             // Clients are waiting for the first ready task. Later ones only add capacity.

@@ -7,6 +7,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Assignment, AssignmentChange, Node, PeerAssignment};
 use swarm_raft_store::View;
 use swarm_rpc::{AssignmentsMessage, ManagerPeer};
@@ -18,10 +19,10 @@ pub(crate) struct PeerList {
     /// Encoded [`AssignmentsMessage`]s keyed by change number.
     changes: BTreeMap<u64, Bytes>,
     /// Latest change number of each node.
-    last_change_by_node: HashMap<String, u64>,
+    last_change_by_node: HashMap<IdBuf<Node>, u64>,
     last_change: u64,
     /// Manager addresses keyed by node ID.
-    managers: BTreeMap<String, ManagerPeer>,
+    managers: BTreeMap<IdBuf<Node>, ManagerPeer>,
     /// Result of the last [`Self::changes_since`] call. Most nodes request the same range.
     cached: EncodedChanges,
 }
@@ -40,10 +41,12 @@ impl PeerList {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes_since::<Node>(&before) {
             if let Some(node) = old {
-                self.managers.remove(&node.id);
+                self.managers.remove(node.id());
             }
-            if let Some(peer) = new.and_then(manager_peer) {
-                self.managers.insert(peer.node_id.clone(), peer);
+            if let Some(node) = new
+                && let Some(peer) = manager_peer(node)
+            {
+                self.managers.insert(node.id().to_owned(), peer);
             }
 
             match (old.and_then(peer_assignment), new.and_then(peer_assignment)) {
@@ -60,7 +63,9 @@ impl PeerList {
 
     fn record_change(&mut self, action: Action, peer: PeerAssignment) {
         self.last_change += 1;
-        if let Some(previous) = self.last_change_by_node.insert(peer.id.clone(), self.last_change) {
+        if let Some(previous) =
+            self.last_change_by_node.insert(peer.id().to_owned(), self.last_change)
+        {
             self.changes.remove(&previous);
         }
 
@@ -80,7 +85,7 @@ impl PeerList {
     }
 
     /// Returns whether [`Self::changes_since`] includes this node.
-    pub(crate) fn changed_since(&self, node_id: &str, after: u64) -> bool {
+    pub(crate) fn changed_since(&self, node_id: &Id<Node>, after: u64) -> bool {
         self.last_change_by_node.get(node_id).is_some_and(|last| *last > after)
     }
 
@@ -98,8 +103,8 @@ impl PeerList {
 }
 
 /// Returns a change that removes the receiving node from its own peer list.
-pub(crate) fn remove_self_change(node_id: &str) -> AssignmentChange {
-    change(Action::Remove, PeerAssignment { id: node_id.to_owned(), ..Default::default() })
+pub(crate) fn remove_self_change(node_id: &Id<Node>) -> AssignmentChange {
+    change(Action::Remove, PeerAssignment { id: node_id.into(), ..Default::default() })
 }
 
 fn change(action: Action, peer: PeerAssignment) -> AssignmentChange {

@@ -1,6 +1,6 @@
 //! The problems that nodes report in their heartbeats. A report lasts no longer than its session.
 
-use swarm_api::time::timestamp;
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, ProblemReport};
 use swarm_problem::node::{MAX_REPORT_AGE, NODE_DOWN, NODE_NOT_REPORTING, incoming};
 use swarm_problem::{Object, Report};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::Dispatcher;
 use crate::session::Session;
 
-pub(crate) fn record(session: &Session, report: &ProblemReport, now: i64) {
+pub(crate) fn record(session: &Session, report: &ProblemReport, now: UnixTime) {
     let problems = incoming(&report.problems, &session.node_id, now);
     *session.problems.lock() = Some((Instant::now(), problems));
 }
@@ -21,7 +21,7 @@ impl Dispatcher {
         let now = self.shared.clock.now();
         let mut report = Report::default();
         for node in view.all::<Node>() {
-            let session = self.shared.sessions.get(&node.id);
+            let session = self.shared.sessions.get(node.id());
             let silence = match session.and_then(|session| session.problems.lock().clone()) {
                 Some((received_at, problems)) if received_at.elapsed() < MAX_REPORT_AGE => {
                     report.problems.extend(problems);
@@ -35,8 +35,8 @@ impl Dispatcher {
             let cause = "the leader has no recent results of its checks";
             report
                 .add(&NODE_NOT_REPORTING, object, cause, "run 'swarmctl doctor' on that node")
-                .since(now.checked_sub(silence).map(timestamp))
-                .caused_by(&NODE_DOWN, &node.id);
+                .since(Some((now - silence).into()))
+                .caused_by(&NODE_DOWN, node.id());
         }
         report
     }

@@ -2,8 +2,9 @@
 
 use ipnet::Ipv4Net;
 use swarm_access::error::ApiError;
+use swarm_api::id::IdBuf;
 use swarm_api::sanitize::{escape_single_line, truncate_middle};
-use swarm_api::time::to_proto;
+use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{DiskPressure, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo, TunnelKey};
 use swarm_identity::ca::{issuing_digest, trusted_roots};
 use swarm_identity::hostname;
@@ -27,7 +28,7 @@ pub(super) async fn register(
         validate_node::check(description)?;
     }
 
-    let now = shared.clock.now_nanos();
+    let now = shared.clock.now();
     let commit = shared.store.transact(now, |tx| {
         let Some(node) = tx.view().get::<Node>(&session.node_id).cloned() else {
             let message = format!("node {} is not in the cluster", session.node_id);
@@ -86,7 +87,7 @@ enum Registration {
     /// Another node owns one of the addresses.
     Rejected(String),
     /// Accepted after evicting the given node, which had wrongly claimed one of the addresses.
-    Replaced(String),
+    Replaced(IdBuf<Node>),
 }
 
 /// Returns whether the registering node wins an address conflict. The node that connects from the address wins.
@@ -106,7 +107,7 @@ fn accept_registration(
     node: &Node,
     session: &Session,
     description: Option<&NodeDescription>,
-    now: i64,
+    now: UnixTime,
 ) -> Result<(), ApiError> {
     let mut updated = node.clone();
     if let Some(description) = description {
@@ -142,7 +143,7 @@ pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(
         return Ok(());
     }
 
-    let now = shared.clock.now_nanos();
+    let now = shared.clock.now();
     shared
         .store
         .transact(now, |tx| {
@@ -243,7 +244,7 @@ pub(super) async fn record_heartbeat(
 
     shared
         .store
-        .transact(shared.clock.now_nanos(), |tx| {
+        .transact(shared.clock.now(), |tx| {
             let Some(updated) = apply_heartbeat(tx.view(), session, heartbeat) else {
                 return Ok(());
             };

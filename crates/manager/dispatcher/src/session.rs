@@ -8,6 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, Task};
 use swarm_throttle::{Rate, RateLimiter};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -19,7 +22,7 @@ use super::progress::Progress;
 /// A node's registration with the dispatcher.
 pub(super) struct Session {
     pub(super) id: String,
-    pub(super) node_id: String,
+    pub(super) node_id: IdBuf<Node>,
     /// Source address of the node's connection, if available.
     pub(super) remote_addr: Option<IpAddr>,
     /// Canceled when the session is replaced, times out, or the leadership term expires.
@@ -33,7 +36,7 @@ pub(super) struct Session {
     /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
     /// IDs of the former backends to which the node has packets in flight or HTTP requests.
-    draining_tasks: watch::Sender<BTreeSet<String>>,
+    draining_tasks: watch::Sender<BTreeSet<IdBuf<Task>>>,
     deadline: Mutex<Instant>,
     /// The latest problems of the node, with the time of their receipt.
     pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
@@ -157,11 +160,11 @@ impl Session {
     /// Records the former backends to which the node has packets in flight or HTTP requests.
     pub(super) fn record_draining(&self, task_ids: Vec<String>) {
         let valid = task_ids.into_iter().filter(|id| id.len() <= MAX_TASK_ID_LEN);
-        self.draining_tasks.send_replace(valid.take(MAX_DRAINING_TASKS).collect());
+        self.draining_tasks.send_replace(valid.take(MAX_DRAINING_TASKS).map(IdBuf::new).collect());
     }
 
     /// Waits until the node has no requests to the task. Returns false if the session closes first.
-    pub(super) async fn wait_task_idle(&self, task_id: &str) -> bool {
+    pub(super) async fn wait_task_idle(&self, task_id: &Id<Task>) -> bool {
         let mut draining = self.draining_tasks.subscribe();
         tokio::select! {
             biased;
@@ -188,8 +191,8 @@ impl Session {
     }
 
     /// Returns whether the node may wake a service now, and counts the write if so.
-    pub(super) fn try_reserve_wake(&self, now: SystemTime) -> bool {
-        self.wake_limiter.lock().try_acquire(WAKE_RATE, now)
+    pub(super) fn try_reserve_wake(&self, now: UnixTime) -> bool {
+        self.wake_limiter.lock().try_acquire(WAKE_RATE, now.into())
     }
 
     /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
@@ -208,14 +211,14 @@ impl Session {
 /// Active sessions keyed by node ID.
 #[derive(Default)]
 pub(super) struct Sessions {
-    by_node: Mutex<HashMap<String, Arc<Session>>>,
+    by_node: Mutex<HashMap<IdBuf<Node>, Arc<Session>>>,
 }
 
 impl Sessions {
     /// Opens a session for a node and closes its previous session.
     pub(super) fn open(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         remote_addr: Option<IpAddr>,
         leadership_lost: &CancellationToken,
         grace: Duration,
@@ -247,17 +250,17 @@ impl Sessions {
     }
 
     /// Returns the node's session if its ID matches.
-    pub(super) fn find(&self, node_id: &str, session_id: &str) -> Option<Arc<Session>> {
+    pub(super) fn find(&self, node_id: &Id<Node>, session_id: &str) -> Option<Arc<Session>> {
         self.by_node.lock().get(node_id).filter(|s| s.id == session_id).cloned()
     }
 
     /// Returns the node's session, if any.
-    pub(super) fn get(&self, node_id: &str) -> Option<Arc<Session>> {
+    pub(super) fn get(&self, node_id: &Id<Node>) -> Option<Arc<Session>> {
         self.by_node.lock().get(node_id).cloned()
     }
 
     /// Returns whether the node has a session.
-    pub(super) fn contains(&self, node_id: &str) -> bool {
+    pub(super) fn contains(&self, node_id: &Id<Node>) -> bool {
         self.by_node.lock().contains_key(node_id)
     }
 
@@ -306,8 +309,8 @@ mod tests {
     async fn stall_extends_deadlines_up_to_grace() {
         let sessions = Sessions::default();
         let leadership_lost = CancellationToken::new();
-        let silent = sessions.open("silent", None, &leadership_lost, GRACE);
-        let active = sessions.open("active", None, &leadership_lost, GRACE);
+        let silent = sessions.open(Id::new("silent"), None, &leadership_lost, GRACE);
+        let active = sessions.open(Id::new("active"), None, &leadership_lost, GRACE);
         let delay = Duration::from_secs(600);
         tokio::time::advance(delay).await;
         active.reset_deadline(GRACE);

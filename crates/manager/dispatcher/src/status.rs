@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use swarm_api::{RejectedStatus, TaskStatusUpdate};
+use swarm_api::id::IdBuf;
+use swarm_api::{Node, RejectedStatus, TaskStatusUpdate};
 use swarm_orchestrator::task_status::record_task_statuses;
 use swarm_raft_store::StoreError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -48,7 +49,7 @@ impl ReportMemory {
 
 /// Status updates from one agent request.
 pub(super) struct Report {
-    pub(super) node_id: String,
+    pub(super) node_id: IdBuf<Node>,
     pub(super) updates: Vec<TaskStatusUpdate>,
     pub(super) _memory: Option<OwnedSemaphorePermit>,
     /// Receives the rejected updates after the report is committed.
@@ -96,7 +97,7 @@ pub(super) async fn write_reports(
 }
 
 async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
-    let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (r.node_id.as_str(), u)));
+    let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (&*r.node_id, u)));
     let mut updates: Vec<_> = updates.collect();
     // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's updates remain in order.
     updates.sort_by(|(_, a), (_, b)| a.task_id.cmp(&b.task_id));

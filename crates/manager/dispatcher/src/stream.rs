@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use swarm_access::error::ApiError;
-use swarm_api::{Assignment, NodeState};
+use swarm_api::id::Id;
+use swarm_api::{Assignment, Node, NodeState};
 use swarm_raft_store::View;
 use swarm_rpc::{AssignmentsMessage, SessionMessage};
 use tokio::sync::mpsc;
@@ -40,7 +41,7 @@ pub(super) async fn stream_session(
         };
         let Some(next) = session_message(&view, managers, &session) else {
             shared.sessions.close(&session);
-            let error = ApiError::NodeRemoved(session.node_id.clone());
+            let error = ApiError::NodeRemoved(session.node_id.to_string());
             return send_final_error(&sender, error.into());
         };
 
@@ -103,7 +104,7 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
     }
 
     let node_ids = [session.node_id.clone()];
-    let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
+    let is_current = |node_id: &Id<Node>| shared.sessions.find(node_id, &session.id).is_some();
     let state = NodeState::NodeDisconnected;
     let reason = "session closed by the node";
     if let Err(error) = update_states(shared, &node_ids, state, reason, is_current).await {
@@ -195,7 +196,7 @@ pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
 }
 
 /// Returns all assignments of the node.
-pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
+pub fn node_assignments(view: &View, node_id: &Id<Node>) -> BTreeMap<AssignmentKey, Assignment> {
     let scope = Scope::all();
     let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
 

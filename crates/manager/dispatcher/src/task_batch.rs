@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_api::id::IdBuf;
+use swarm_api::{Node, Task};
 use tokio::time::Instant;
 
 use super::affected::Affected;
@@ -19,7 +21,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// New tasks that the sessions have not been notified of yet.
 #[derive(Debug, Default)]
 pub(super) struct TaskBatch {
-    tasks_by_node: BTreeMap<String, BTreeSet<String>>,
+    tasks_by_node: BTreeMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
     not_before: Option<Instant>,
 }
 
@@ -57,8 +59,8 @@ mod tests {
     fn send(batch: &mut TaskBatch, nodes: u32, is_update: bool, now: Instant) -> usize {
         let mut changes = batch.resume();
         for node in 0..nodes {
-            let tasks = changes.tasks_by_node.entry(node.to_string()).or_default();
-            tasks.insert(tasks.len().to_string());
+            let tasks = changes.tasks_by_node.entry(IdBuf::new(node.to_string())).or_default();
+            tasks.insert(IdBuf::new(tasks.len().to_string()));
         }
         changes.has_task_updates = is_update;
         batch.pace(&mut changes, now);

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use swarm_api::id::Id;
 use swarm_api::{Node, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_ca::Caller;
 use swarm_raft_store::Store;
@@ -51,7 +52,7 @@ impl TestDispatcher {
     /// Registers a node using its stored description.
     pub async fn open_session(&self, node: &str) -> Agent {
         let view = self.dispatcher.shared.store.view();
-        let description = view.get::<Node>(node).and_then(|n| n.description.clone());
+        let description = view.get::<Node>(Id::new(node)).and_then(|n| n.description.clone());
         let request = request_from(node, SessionRequest { description });
         let mut messages = self.dispatcher.session(request).await.unwrap().into_inner();
         let first_message = messages.next().await.unwrap().unwrap();

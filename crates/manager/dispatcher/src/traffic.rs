@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{HttpTraffic, Node, Service};
 use swarm_raft_store::View;
 use swarm_rpc::TrafficRate;
@@ -35,7 +36,7 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The traffic that one heartbeat reports.
 pub struct TrafficReport<'a> {
-    pub node_id: &'a str,
+    pub node_id: &'a Id<Node>,
     pub session_id: &'a str,
     /// Interval between the node's heartbeats.
     pub period: Duration,
@@ -55,8 +56,8 @@ pub struct TrafficRecords(Arc<Mutex<Records>>);
 
 #[derive(Debug, Default)]
 struct Records {
-    nodes: HashMap<String, NodeRecord>,
-    services: HashMap<String, ServiceRecord>,
+    nodes: HashMap<IdBuf<Node>, NodeRecord>,
+    services: HashMap<IdBuf<Service>, ServiceRecord>,
     rate_window: Duration,
     pruned_at: Option<Instant>,
 }
@@ -67,7 +68,7 @@ struct NodeRecord {
     /// Times of the first and last report of the session. A report may have been lost between two sessions.
     reported: Coverage,
     /// Requests in progress at the last report, by service ID.
-    active: HashMap<String, u64>,
+    active: HashMap<IdBuf<Service>, u64>,
 }
 
 impl TrafficRecords {
@@ -84,16 +85,16 @@ impl TrafficRecords {
         let previous = records.nodes.remove(report.node_id);
         let from = previous.filter(|n| n.session_id == report.session_id).map(|n| n.reported.from);
 
-        let mut active: HashMap<String, u64> = HashMap::new();
+        let mut active: HashMap<IdBuf<Service>, u64> = HashMap::new();
         for (service, entry) in entries {
-            let record = records.services.entry(service.id.clone()).or_default();
+            let record = records.services.entry(service.id().to_owned()).or_default();
             record.add(service, report.node_id, entry, now);
             // The first report of a session covers an unknown period.
             if from.is_some() {
                 record.add_to_rate(entry, now, window);
             }
             if entry.active > 0 {
-                let sum = active.entry(service.id.clone()).or_default();
+                let sum = active.entry(service.id().to_owned()).or_default();
                 *sum = sum.saturating_add(entry.active);
             }
         }
@@ -105,25 +106,25 @@ impl TrafficRecords {
     }
 
     /// Returns the requests that each node has reported in this term for a step of the service's canary release.
-    pub fn canary_counts(&self, service_id: &str, step: StepId) -> Vec<VersionCounts> {
+    pub fn canary_counts(&self, service_id: &Id<Service>, step: StepId) -> Vec<VersionCounts> {
         let records = self.0.lock();
         records.services.get(service_id).map(|r| r.canary.counts(step)).unwrap_or_default()
     }
 
     /// Discards the requests of the current step of the service's canary release.
-    pub fn reset_canary_counts(&self, service_id: &str) {
+    pub fn reset_canary_counts(&self, service_id: &Id<Service>) {
         if let Some(record) = self.0.lock().services.get_mut(service_id) {
             record.canary = canary_record::CanaryRecord::default();
         }
     }
 
     /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
-    pub fn rates(&self) -> BTreeMap<String, TrafficRate> {
+    pub fn rates(&self) -> BTreeMap<IdBuf<Service>, TrafficRate> {
         let records = self.0.lock();
         let now = Instant::now();
         let window = records.rate_window;
         let rates = records.services.iter().map(|(id, s)| (id.clone(), s.rate(now, window)));
-        let mut rates: BTreeMap<String, TrafficRate> = rates.collect();
+        let mut rates: BTreeMap<IdBuf<Service>, TrafficRate> = rates.collect();
 
         let recent = records.nodes.values().filter(|node| now - node.reported.until < window);
         for (id, active) in recent.flat_map(|node| &node.active) {
@@ -146,11 +147,12 @@ impl TrafficRecords {
     /// Records that a request for an existing service has just arrived, ahead of the next report.
     pub fn mark_active(&self, service: &Service) {
         let mut records = self.0.lock();
-        records.services.entry(service.id.clone()).or_default().active_at = Some(Instant::now());
+        records.services.entry(service.id().to_owned()).or_default().active_at =
+            Some(Instant::now());
     }
 
     /// Returns when a request, stream or tunnel of the service was last reported.
-    pub fn last_active(&self, service_id: &str) -> Option<Instant> {
+    pub fn last_active(&self, service_id: &Id<Service>) -> Option<Instant> {
         self.0.lock().services.get(service_id)?.active_at
     }
 
@@ -165,7 +167,7 @@ impl TrafficRecords {
         let records = self.0.lock();
         let mut reported = Vec::new();
         for node in proxies {
-            reported.push(records.nodes.get(&node.id)?.reported);
+            reported.push(records.nodes.get(node.id())?.reported);
         }
 
         let from = reported.iter().map(|interval| interval.from).max()?;
@@ -188,7 +190,7 @@ fn accepted_entries<'a>(
 
     let mut accepted = Vec::new();
     for entry in report.entries.iter().take(MAX_REPORT_ENTRIES) {
-        if let Some(service) = view.get::<Service>(&entry.service_id)
+        if let Some(service) = view.get::<Service>(entry.service_id())
             && service.is_routed()
         {
             accepted.push((service, entry));

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::time::{from_nanos, to_std};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{Node, Service, Task};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -41,11 +42,11 @@ pub struct UsageRecords(Arc<Mutex<Records>>);
 #[derive(Clone, Debug, Default)]
 struct Records {
     /// Latest report by node ID.
-    reports: HashMap<String, Arc<NodeReport>>,
+    reports: HashMap<IdBuf<Node>, Arc<NodeReport>>,
     /// Total usage of each service's tasks.
-    services: BTreeMap<String, UsageSample>,
-    node_histories: BTreeMap<String, Arc<History>>,
-    service_histories: BTreeMap<String, Arc<History>>,
+    services: BTreeMap<IdBuf<Service>, UsageSample>,
+    node_histories: Histories<Node>,
+    service_histories: Histories<Service>,
 }
 
 #[derive(Debug)]
@@ -53,30 +54,30 @@ struct NodeReport {
     expires_at: Instant,
     node_usage: UsageSample,
     /// Service ID and usage by task ID.
-    tasks: BTreeMap<String, (String, TaskUsage)>,
+    tasks: BTreeMap<IdBuf<Task>, (IdBuf<Service>, TaskUsage)>,
 }
 
 impl UsageRecords {
-    /// Stores a node's report, received at `now` (nanoseconds since the epoch). Tasks that are not assigned to the node
+    /// Stores a node's report, received at `now`. Tasks that are not assigned to the node
     /// are ignored.
     pub fn add_report(
         &self,
         view: &View,
-        node_id: &str,
-        now: i64,
+        node_id: &Id<Node>,
+        now: UnixTime,
         node_usage: UsageSample,
         tasks: Vec<TaskUsage>,
     ) {
         let mut assigned = BTreeMap::new();
         for usage in tasks {
-            if let Some(task) = view.get::<Task>(&usage.task_id)
-                && task.node_id == node_id
+            if let Some(task) = view.get::<Task>(Id::new(&usage.task_id))
+                && task.node_id() == Some(node_id)
             {
-                assigned.insert(task.id.clone(), (task.service_id.clone(), usage));
+                assigned.insert(task.id().to_owned(), (task.service_id().to_owned(), usage));
             }
         }
 
-        let node_usage = UsageSample { timestamp: Some(from_nanos(now)), ..node_usage };
+        let node_usage = UsageSample { timestamp: Some(now.into()), ..node_usage };
         let report = NodeReport {
             expires_at: Instant::now() + sample_interval(view) * EXPIRY_INTERVALS,
             node_usage,
@@ -86,17 +87,17 @@ impl UsageRecords {
     }
 
     /// Returns the CPU usage in nano-CPUs by task ID, for recently reported tasks of `services`.
-    pub fn cpu_by_task(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
+    pub fn cpu_by_task(&self, services: &BTreeSet<&Id<Service>>) -> BTreeMap<IdBuf<Task>, u64> {
         let records = self.0.lock();
         let now = Instant::now();
         let reports = records.reports.values().filter(|report| report.expires_at > now);
-        let tasks = reports.flat_map(|report| report.tasks.values());
-        let selected = tasks.filter(|(service, _)| services.contains(service.as_str()));
-        selected.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
+        let tasks = reports.flat_map(|report| &report.tasks);
+        let selected = tasks.filter(|(_, (service, _))| services.contains(&**service));
+        selected.map(|(id, (_, usage))| (id.clone(), usage.nano_cpus)).collect()
     }
 
     /// Appends the current usage to the histories and drops expired reports and deleted objects.
-    fn update_histories(&self, view: &View, now: i64) {
+    fn update_histories(&self, view: &View, now: UnixTime) {
         let mut records = self.0.lock();
         let Records { reports, services, node_histories, service_histories } = &mut *records;
 
@@ -115,12 +116,11 @@ impl UsageRecords {
     }
 
     /// Builds the response to `request` at time `now`.
-    pub fn query(&self, request: &GetUsageRequest, now: i64) -> GetUsageResponse {
+    pub fn query(&self, request: &GetUsageRequest, now: UnixTime) -> GetUsageResponse {
         // Heartbeats need this lock, so the response is built from a snapshot.
         let records = self.0.lock().clone();
         let window = request.window.as_ref().map(to_std);
-        let from =
-            window.map(|window| from_nanos(now).seconds.saturating_sub_unsigned(window.as_secs()));
+        let from = window.map(|window| now - Duration::from_secs(window.as_secs()));
         let nodes =
             records.reports.iter().map(|(id, report)| (id.clone(), report.node_usage)).collect();
 
@@ -146,12 +146,14 @@ impl UsageRecords {
     }
 
     /// Returns the current usage by service ID.
-    pub fn service_usage(&self) -> BTreeMap<String, UsageSample> {
+    pub fn service_usage(&self) -> BTreeMap<IdBuf<Service>, UsageSample> {
         self.0.lock().services.clone()
     }
 }
 
-fn push_to_history(histories: &mut BTreeMap<String, Arc<History>>, id: &str, sample: &UsageSample) {
+type Histories<T> = BTreeMap<IdBuf<T>, Arc<History>>;
+
+fn push_to_history<T>(histories: &mut Histories<T>, id: &Id<T>, sample: &UsageSample) {
     if let Some(history) = histories.get_mut(id) {
         Arc::make_mut(history).push(sample);
     } else if histories.len() < MAX_HISTORIES {
@@ -172,9 +174,9 @@ fn task_sample(usage: &TaskUsage) -> UsageSample {
 /// Sums task usage by service.
 fn sum_by_service<'a>(
     reports: impl Iterator<Item = &'a NodeReport>,
-    now: i64,
-) -> BTreeMap<String, UsageSample> {
-    let mut sums: HashMap<&str, UsageSample> = HashMap::new();
+    now: UnixTime,
+) -> BTreeMap<IdBuf<Service>, UsageSample> {
+    let mut sums: HashMap<&Id<Service>, UsageSample> = HashMap::new();
     for (service, usage) in reports.flat_map(|report| report.tasks.values()) {
         let sum = sums.entry(service).or_default();
         // Reported values are untrusted and could overflow.
@@ -184,24 +186,24 @@ fn sum_by_service<'a>(
         sum.tx_rate = sum.tx_rate.saturating_add(usage.tx_rate);
     }
 
-    let timestamp = Some(from_nanos(now));
+    let timestamp = Some(now.into());
     sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
 
-/// Returns all samples since `from` (seconds since the epoch), or only the newest samples if it is `None`.
-fn series(
-    newest: &BTreeMap<String, UsageSample>,
-    histories: &BTreeMap<String, Arc<History>>,
-    from: Option<i64>,
+/// Returns all samples since `from`, or only the newest samples if it is `None`.
+fn series<T>(
+    newest: &BTreeMap<IdBuf<T>, UsageSample>,
+    histories: &Histories<T>,
+    from: Option<UnixTime>,
 ) -> Vec<UsageSeries> {
     let Some(from) = from else {
         return newest
             .iter()
-            .map(|(id, sample)| UsageSeries { id: id.clone(), samples: vec![*sample] })
+            .map(|(id, sample)| UsageSeries { id: id.to_string(), samples: vec![*sample] })
             .collect();
     };
 
-    let ids: BTreeSet<&String> = newest.keys().chain(histories.keys()).collect();
+    let ids: BTreeSet<&IdBuf<T>> = newest.keys().chain(histories.keys()).collect();
     let mut series = Vec::new();
     for id in ids {
         let mut samples = histories.get(id).map(|history| history.since(from)).unwrap_or_default();
@@ -209,7 +211,7 @@ fn series(
             samples.extend(newest.get(id));
         }
         if !samples.is_empty() {
-            series.push(UsageSeries { id: id.clone(), samples });
+            series.push(UsageSeries { id: id.to_string(), samples });
         }
     }
     series
@@ -239,7 +241,7 @@ impl Controller for UsageRecorder {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        self.records.update_histories(&self.store.view(), self.clock.now_nanos());
+        self.records.update_histories(&self.store.view(), self.clock.now());
         Ok(Next::after(MIN_SAMPLE_INTERVAL))
     }
 }
@@ -252,12 +254,14 @@ mod tests {
 
     use super::*;
 
-    const SECOND: i64 = 1_000_000_000;
+    fn at(seconds: u64) -> UnixTime {
+        UnixTime::EPOCH + Duration::from_secs(seconds)
+    }
 
     /// Returns a store with service `web`, its tasks `t1` and `t2` on node `n`, and its task `other` on another node.
     fn store() -> Store {
         let store = Store::standalone();
-        let result = store.transact(0, |tx| {
+        let result = store.transact(UnixTime::EPOCH, |tx| {
             tx.create(Node { id: "n".into(), ..Node::default() })?;
             tx.create(Service { id: "web".into(), ..Service::default() })?;
             for (id, node) in [("t1", "n"), ("t2", "n"), ("other", "m")] {
@@ -274,7 +278,7 @@ mod tests {
         TaskUsage { task_id: id.into(), nano_cpus, memory_bytes: 10, ..TaskUsage::default() }
     }
 
-    fn query(records: &UsageRecords, window: Option<u64>, now: i64) -> GetUsageResponse {
+    fn query(records: &UsageRecords, window: Option<u64>, now: UnixTime) -> GetUsageResponse {
         let window = window.map(|seconds| to_proto(Duration::from_secs(seconds)));
         records.query(&GetUsageRequest { window, include_tasks: true }, now)
     }
@@ -290,25 +294,25 @@ mod tests {
             task_usage("other", 100),
             task_usage("unknown", 100),
         ];
-        records.add_report(&view, "n", SECOND, node, tasks);
-        records.update_histories(&view, 2 * SECOND);
-        let response = query(&records, None, 2 * SECOND);
+        records.add_report(&view, Id::new("n"), at(1), node, tasks);
+        records.update_histories(&view, at(2));
+        let response = query(&records, None, at(2));
         assert_eq!(response.services[0].samples[0].nano_cpus, 7);
         assert_eq!(response.services[0].samples[0].memory_bytes, 20);
         assert_eq!((response.nodes[0].samples[0].nano_cpus, response.tasks.len()), (9, 2));
-        let scaled = BTreeSet::from(["web"]);
+        let scaled = BTreeSet::from([Id::new("web")]);
         assert_eq!(
             records.cpu_by_task(&scaled),
-            BTreeMap::from([("t1".into(), 3), ("t2".into(), 4)])
+            BTreeMap::from([(IdBuf::new("t1"), 3), (IdBuf::new("t2"), 4)])
         );
-        assert!(records.cpu_by_task(&BTreeSet::from(["api"])).is_empty());
+        assert!(records.cpu_by_task(&BTreeSet::from([Id::new("api")])).is_empty());
 
         tokio::time::advance(MIN_SAMPLE_INTERVAL * EXPIRY_INTERVALS).await;
         assert!(records.cpu_by_task(&scaled).is_empty());
-        records.update_histories(&view, 20 * SECOND);
-        assert!(query(&records, None, 20 * SECOND).services.is_empty());
-        assert_eq!(query(&records, Some(60), 20 * SECOND).services[0].samples.len(), 1);
-        assert!(query(&records, Some(5), 20 * SECOND).services.is_empty());
+        records.update_histories(&view, at(20));
+        assert!(query(&records, None, at(20)).services.is_empty());
+        assert_eq!(query(&records, Some(60), at(20)).services[0].samples.len(), 1);
+        assert!(query(&records, Some(5), at(20)).services.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -316,18 +320,18 @@ mod tests {
         let (store, records) = (store(), UsageRecords::default());
         records.add_report(
             &store.view(),
-            "n",
-            0,
+            Id::new("n"),
+            UnixTime::EPOCH,
             UsageSample::default(),
             vec![task_usage("t1", 3)],
         );
-        records.update_histories(&store.view(), SECOND);
-        let result = store.transact(0, |tx| {
-            tx.remove::<Service>("web")?;
-            tx.remove::<Node>("n")
+        records.update_histories(&store.view(), at(1));
+        let result = store.transact(UnixTime::EPOCH, |tx| {
+            tx.remove::<Service>(Id::new("web"))?;
+            tx.remove::<Node>(Id::new("n"))
         });
         result.await.unwrap();
-        records.update_histories(&store.view(), 2 * SECOND);
-        assert_eq!(query(&records, Some(60), 2 * SECOND), GetUsageResponse::default());
+        records.update_histories(&store.view(), at(2));
+        assert_eq!(query(&records, Some(60), at(2)), GetUsageResponse::default());
     }
 }

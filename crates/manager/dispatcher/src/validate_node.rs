@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use prost::Message;
 use swarm_access::error::ApiError;
-use swarm_api::time::to_nanos;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+
 use swarm_api::{Node, NodeDescription, Resources, TunnelKey, name};
 use swarm_raft_store::View;
 
@@ -98,10 +100,10 @@ fn are_resources_in_range(resources: &Resources) -> bool {
 }
 
 /// Returns whether the node changed state recently enough to keep its addresses reserved.
-fn retains_addresses(node: &Node, now: i64) -> bool {
+fn retains_addresses(node: &Node, now: UnixTime) -> bool {
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
-    let retention = i64::try_from(ADDRESS_RETENTION.as_nanos()).unwrap_or(i64::MAX);
-    since.is_some_and(|since| to_nanos(since).saturating_add(retention) > now)
+
+    since.is_some_and(|since| UnixTime::from(since) + ADDRESS_RETENTION > now)
 }
 
 /// Returns whether a heartbeat field is within the size limit.
@@ -161,7 +163,7 @@ fn has_key(node: &Node, key: &TunnelKey) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AddressConflict {
     /// ID of the other node.
-    pub(super) node_id: String,
+    pub(super) node_id: IdBuf<Node>,
     hostname: String,
     /// Address kind (`data-path` or `advertise`) and the address.
     address: (&'static str, String),
@@ -179,7 +181,7 @@ impl AddressConflict {
         node: &Node,
         description: &NodeDescription,
         remote_ip: Option<IpAddr>,
-        now: i64,
+        now: UnixTime,
     ) -> Option<Self> {
         let is_unchanged = node.description.as_ref().is_some_and(|stored| {
             stored.data_path_addr == description.data_path_addr
@@ -221,7 +223,7 @@ impl AddressConflict {
         };
 
         Some(Self {
-            node_id: other.id.clone(),
+            node_id: other.id().to_owned(),
             hostname: other.hostname().to_owned(),
             address,
             is_not_ready: !other.is_ready(),
@@ -238,7 +240,7 @@ impl AddressConflict {
     }
 
     /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
-    fn describe(&self, hostname: &str, id: &str) -> String {
+    fn describe(&self, hostname: &str, id: &Id<Node>) -> String {
         let (kind, addr) = &self.address;
         format!(
             "{kind} address {addr} is already used by node {hostname} ({id}): specify a unique \
@@ -258,7 +260,7 @@ impl AddressConflict {
 
     /// Returns the reason for evicting the other node.
     pub(super) fn eviction_message(&self, owner: &Node) -> String {
-        self.describe(owner.hostname(), &owner.id)
+        self.describe(owner.hostname(), owner.id())
     }
 }
 

@@ -1,15 +1,16 @@
 //! Assignments of managed volumes.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind};
+use swarm_api::{Node, Volume, VolumeAssignment, VolumeOperationKind};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
 use swarm_spec::backup;
 
 /// Returns the assignment for one of the volume's nodes. Only the node that performs a backup, restore or verification
 /// receives the repository.
-pub(super) fn assignment(view: &View, volume: &Volume, node_id: &str) -> VolumeAssignment {
-    let operation = volume.operation.as_ref().filter(|operation| operation.node_id == node_id);
+pub(super) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> VolumeAssignment {
+    let operation = volume.operation.as_ref().filter(|operation| operation.node_id() == node_id);
     let repository = operation.and_then(|operation| {
         let name = match operation.kind() {
             VolumeOperationKind::Move => return None,

@@ -1,6 +1,7 @@
 //! Wakes a service, or keeps it awake, when a proxy has a request for it (ADR 84).
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::{Node, Service};
 use swarm_orchestrator::scale;
 
@@ -12,7 +13,7 @@ use crate::http_settings::is_proxy_node;
 pub(super) async fn wake_service(
     shared: &Shared,
     session: &Session,
-    service_id: &str,
+    service_id: &Id<Service>,
 ) -> Result<(), ApiError> {
     let view = shared.store.view();
     if !view.get::<Node>(&session.node_id).is_some_and(|node| is_proxy_node(&view, node)) {
@@ -33,5 +34,5 @@ pub(super) async fn wake_service(
     if !session.try_reserve_wake(shared.clock.now()) {
         return Err(ApiError::RateLimited("too many services woken by this node".into()));
     }
-    Ok(scale::wake(&shared.store, service, shared.clock.now_nanos()).await?)
+    Ok(scale::wake(&shared.store, service, shared.clock.now()).await?)
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
 use swarm_access::object_id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_ca::JoinToken;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
@@ -65,8 +66,8 @@ impl NodeCa {
         name::validate_node_hostname(&request.hostname)
             .map_err(|e| ApiError::Invalid(e.to_string()))?;
 
-        let now = self.clock.now();
-        let node_id = object_id::from_request(&request.csr_der);
+        let now = self.clock.system_time();
+        let node_id = IdBuf::new(object_id::from_request(&request.csr_der));
 
         // Reject invalid tokens before starting a transaction.
         let token: JoinToken = request.token.parse().map_err(|_| self.reject_token(now))?;
@@ -84,7 +85,7 @@ impl NodeCa {
 
         let issued = self
             .store
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 let view = tx.view().clone();
                 let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
                 let role = role_for_token(cluster, &token, &node_id, now)
@@ -115,7 +116,7 @@ impl NodeCa {
 
         let data_path_port = self.store.view().cluster().map_or(0, |c| c.data_path_port);
         Ok(IssueCertificateResponse {
-            node_id,
+            node_id: node_id.into(),
             role: issued.role,
             certificate_pem: issued.certificate_pem,
             root_ca_pem: issued.root_ca_pem,
@@ -159,10 +160,10 @@ impl NodeCa {
         }
     }
 
-    fn renew(&self, node_id: &str, csr_der: &[u8]) -> Result<IssuedCertificate, ApiError> {
+    fn renew(&self, node_id: &Id<Node>, csr_der: &[u8]) -> Result<IssuedCertificate, ApiError> {
         let view = self.store.view();
         let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-        issue_for_member(&view, cluster, node_id, csr_der, self.clock.now())
+        issue_for_member(&view, cluster, node_id, csr_der, self.clock.system_time())
     }
 }
 
@@ -173,14 +174,14 @@ type IssuedCertificate = RenewCertificateResponse;
 fn issue_for_member(
     view: &View,
     cluster: &Cluster,
-    node_id: &str,
+    node_id: &Id<Node>,
     csr_der: &[u8],
     now: SystemTime,
 ) -> Result<IssuedCertificate, ApiError> {
     issue_node_certificate(view, cluster, csr_der, node_id, find_member(view, node_id)?.role(), now)
 }
 
-fn find_member<'v>(view: &'v View, node_id: &str) -> Result<&'v Node, ApiError> {
+fn find_member<'v>(view: &'v View, node_id: &Id<Node>) -> Result<&'v Node, ApiError> {
     view.get::<Node>(node_id).ok_or_else(|| {
         ApiError::Denied(format!("node {node_id} is not part of this swarm: join it again"))
     })
@@ -191,7 +192,7 @@ pub fn sign(
     view: &View,
     cluster: &Cluster,
     csr_der: &[u8],
-    node_id: &str,
+    node_id: &Id<Node>,
     role: NodeRole,
     now: SystemTime,
 ) -> Result<String, ApiError> {
@@ -203,12 +204,12 @@ fn issue_node_certificate(
     view: &View,
     cluster: &Cluster,
     csr_der: &[u8],
-    node_id: &str,
+    node_id: &Id<Node>,
     role: NodeRole,
     now: SystemTime,
 ) -> Result<IssuedCertificate, ApiError> {
     if is_removed(view, node_id) {
-        return Err(ApiError::NodeRemoved(node_id.to_owned()));
+        return Err(ApiError::NodeRemoved(node_id.into()));
     }
 
     let certificate_pem = Signer::new(cluster)?.sign(csr_der, node_id, role, now)?;
@@ -217,13 +218,13 @@ fn issue_node_certificate(
 }
 
 /// Builds the object for a newly joined node.
-pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
+pub fn new_node(node_id: &Id<Node>, hostname: &str, spec: NodeSpec) -> Node {
     let role = spec.desired_role;
     let description = NodeDescription { hostname: hostname.to_owned(), ..Default::default() };
     let certificate =
         NodeCertificate { state: CertState::CertIssued.into(), role, ..NodeCertificate::default() };
     Node {
-        id: node_id.to_owned(),
+        id: node_id.into(),
         spec: Some(spec),
         role,
         description: Some(description),
@@ -239,7 +240,7 @@ pub fn new_node(node_id: &str, hostname: &str, spec: NodeSpec) -> Node {
 fn role_for_token(
     cluster: &Cluster,
     provided: &JoinToken,
-    node_id: &str,
+    node_id: &Id<Node>,
     now: SystemTime,
 ) -> Option<NodeRole> {
     if let Some(token) = temporary_token::find_valid(cluster, provided, node_id, now) {
@@ -291,7 +292,7 @@ impl node_ca_server::NodeCa for NodeCa {
     ) -> Result<Response<IssueApiCertificateResponse>, Status> {
         let node_id = calling_node(&request)?;
         let view = self.store.view();
-        let now = self.clock.now();
+        let now = self.clock.system_time();
         let remote_ip = request.remote_addr().map(|remote_ip| remote_ip.ip());
         Ok(Response::new(api_port::issue(&view, &node_id, remote_ip, request.into_inner(), now)?))
     }

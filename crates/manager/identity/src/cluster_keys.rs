@@ -172,6 +172,7 @@ impl Controller for KeySync {
 #[cfg(test)]
 mod tests {
 
+    use swarm_api::time::UnixTime;
     use swarm_api::{Annotations, ClusterSpec};
     use swarm_controller::clock::Clock;
     use swarm_raft_store::Store;
@@ -297,7 +298,7 @@ mod tests {
     }
 
     async fn write_cluster_keys(store: &Store, autolock: bool, key: u8) {
-        let commit = store.transact(0, |tx| {
+        let commit = store.transact(UnixTime::EPOCH, |tx| {
             let annotations = Some(Annotations { name: "default".into(), ..Default::default() });
             let spec = ClusterSpec { annotations, autolock, ..ClusterSpec::default() };
             let keys = swarm_api::ClusterKeys {

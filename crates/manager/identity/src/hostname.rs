@@ -7,6 +7,7 @@
 
 use std::net::IpAddr;
 
+use swarm_api::id::Id;
 use swarm_api::{Node, name};
 use swarm_raft_store::{StoreError, Transaction, View};
 
@@ -28,7 +29,7 @@ pub fn claim(
 
     // An owner that is not ready and has the caller's address is this host before it rejoined.
     let (previous_identities, conflicting): (Vec<&Node>, Vec<&Node>) =
-        other_owners(view, &updated.id, &hostname).partition(|other| {
+        other_owners(view, updated.id(), &hostname).partition(|other| {
             !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip))
         });
     let takes_removed_name =
@@ -51,7 +52,7 @@ pub fn claim(
 /// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
 pub fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     let hostname = node.hostname();
-    if node.has_hostname_conflict() || other_owners(tx.view(), &node.id, hostname).next().is_some()
+    if node.has_hostname_conflict() || other_owners(tx.view(), node.id(), hostname).next().is_some()
     {
         return Ok(());
     }
@@ -72,11 +73,11 @@ pub fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
 /// Returns the other nodes that own `hostname`. There is at most one.
 fn other_owners<'v>(
     view: &'v View,
-    node_id: &str,
+    node_id: &Id<Node>,
     hostname: &str,
 ) -> impl Iterator<Item = &'v Node> {
     view.all::<Node>().filter(move |other| {
-        other.id != node_id
+        other.id() != node_id
             && !other.has_hostname_conflict()
             && hostnames_match(other.hostname(), hostname)
     })
@@ -87,7 +88,8 @@ fn other_owners<'v>(
 fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
-    let is_id = view.get::<Node>(&hostname.to_ascii_lowercase()).is_some_and(|n| n.id != node.id);
+    let is_id =
+        view.get::<Node>(Id::new(&hostname.to_ascii_lowercase())).is_some_and(|n| n.id != node.id);
 
     // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could rename itself to capture
     // another node's short ID. The join hostname is exempt because it may match a prefix by chance.

@@ -4,6 +4,7 @@
 //! Runs on every manager, because each accepts its own connections.
 
 use swarm_access::authorize::{is_demoted, is_removed};
+use swarm_api::id::Id;
 use swarm_api::{Cluster, Node, NodeRole};
 use swarm_ca::{Caller, Credentials};
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -52,7 +53,8 @@ fn affects_authorization(change: &Change) -> bool {
 fn is_revoked(view: &View, caller: &Caller) -> bool {
     match caller {
         Caller::Node { node_id, role, .. } => {
-            is_removed(view, node_id) || (*role == NodeRole::Manager && is_demoted(view, node_id))
+            is_removed(view, Id::new(node_id))
+                || (*role == NodeRole::Manager && is_demoted(view, Id::new(node_id)))
         }
         // API client connections are closed by the nodes that accepted them.
         Caller::Anonymous | Caller::Local | Caller::Client { .. } => false,

@@ -117,7 +117,7 @@ impl RotationReconciler {
     async fn reconcile(&self) -> Result<(), ApiError> {
         let is_finished = self
             .store
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 // Check again: a node may have joined since the first check.
                 if is_complete(tx.view()) != Some(true) {
                     return Ok(false);

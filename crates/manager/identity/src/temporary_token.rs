@@ -2,13 +2,16 @@
 
 use std::time::SystemTime;
 
-use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, TemporaryJoinToken};
 use swarm_ca::JoinToken;
 
 /// Returns whether `token` has expired. A token without an expiry time is never valid.
 pub fn is_expired(token: &TemporaryJoinToken, now: SystemTime) -> bool {
-    token.expires_at.as_ref().is_none_or(|expires_at| to_nanos(expires_at) <= unix_nanos(now))
+    token
+        .expires_at
+        .as_ref()
+        .is_none_or(|expires_at| UnixTime::from(expires_at) <= UnixTime::from(now))
 }
 
 /// Returns the record of `token` if it admits the node `node_id`. A used token still admits its node, which may retry.

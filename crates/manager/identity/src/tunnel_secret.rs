@@ -5,7 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
-use swarm_api::time::{timestamp, to_nanos, unix_nanos};
+use swarm_api::time::{UnixTime, timestamp};
 use swarm_api::{Cluster, TunnelSecret};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
@@ -34,8 +34,8 @@ fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     let newest = cluster.keys.as_ref().and_then(|c| c.tunnel_secrets.first());
     let Some(newest) = newest else { return Duration::ZERO };
 
-    let created_nanos = newest.created_at.as_ref().map_or(0, to_nanos);
-    let age = Duration::from_nanos(u64::try_from(unix_nanos(now) - created_nanos).unwrap_or(0));
+    let created_at = newest.created_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+    let age = UnixTime::from(now).saturating_duration_since(created_at);
     ROTATION_INTERVAL.saturating_sub(age)
 }
 
@@ -58,7 +58,7 @@ impl Controller for TunnelSecretRotation {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        let now = self.clock.now();
+        let now = self.clock.system_time();
         let remaining = self.store.view().cluster().map(|c| time_until_rotation(c, now));
         let Some(remaining) = remaining else { return Ok(Next::on_change()) };
 
@@ -70,10 +70,10 @@ impl Controller for TunnelSecretRotation {
 }
 
 async fn rotate_if_due(store: &Store, clock: &Clock) -> Result<(), ApiError> {
-    let now = clock.now();
+    let now = clock.system_time();
     let secret_bytes = rand::random();
     store
-        .transact(clock.now_nanos(), |tx| {
+        .transact(clock.now(), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
             // A manual rotation may have happened concurrently.
             if !time_until_rotation(&cluster, now).is_zero() {
@@ -133,7 +133,7 @@ mod tests {
         let spec = swarm_api::ClusterSpec { annotations: Some(annotations), ..Default::default() };
         let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
         let mut commits = store.subscribe();
-        store.transact(0, |tx| tx.create(cluster.clone())).await.unwrap();
+        store.transact(UnixTime::EPOCH, |tx| tx.create(cluster.clone())).await.unwrap();
         wait_for_change(&mut commits, affects::<Cluster>).await;
         wait_for_change(&mut commits, affects::<Cluster>).await;
         let secrets = || store.view().cluster().unwrap().keys.clone().unwrap().tunnel_secrets;

@@ -3,11 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, Network, NetworkAttachment,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, NodeStatus,
     ReplicatedMode, Resources, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus,
-    service_spec, time,
+    service_spec,
 };
 use swarm_raft_store::{Store, StoreError};
 use tokio_util::sync::CancellationToken;
@@ -61,7 +63,7 @@ fn annotations(name: String) -> Option<Annotations> {
 
 /// Creates `services` services with running tasks, some attached to a network, plus one service without tasks.
 async fn populate_store(store: &Store, services: usize) -> BenchResult<()> {
-    let now = time::unix_nanos(std::time::SystemTime::now());
+    let now = UnixTime::from(std::time::SystemTime::now());
     let cluster =
         ClusterSpec { annotations: annotations("default".into()), ..ClusterSpec::default() };
     let net = |name: &str, ingress| NetworkSpec {
@@ -137,13 +139,13 @@ fn new_service(number: usize, replicas: usize) -> Service {
     }
 }
 
-fn task(service: usize, slot: usize, now: i64) -> Task {
+fn task(service: usize, slot: usize, now: UnixTime) -> Task {
     let number = service * TASKS_PER_SERVICE + slot;
     let spec = task_spec(service);
     let has_network = !spec.networks.is_empty();
     let address = std::net::Ipv4Addr::from(0x0A00_1000_u32 + number as u32 % 3000).to_string();
     let attachment = NetworkAttachment { network_id: id("net", 1), address, ..Default::default() };
-    let timestamp = Some(time::from_nanos(now));
+    let timestamp = Some(now.into());
     Task {
         id: id("task", number),
         spec: Some(spec.into()),
@@ -163,11 +165,14 @@ fn task(service: usize, slot: usize, now: i64) -> Task {
 }
 
 async fn scale(store: &Store, number: usize, replicas: usize) -> BenchResult<()> {
-    let now = time::unix_nanos(std::time::SystemTime::now());
+    let now = UnixTime::from(std::time::SystemTime::now());
     let scaled = store.transact(now, |tx| {
         let missing = || StoreError::NotFound { kind: "service", id: id("service", number) };
-        let mut service =
-            tx.view().get::<Service>(&id("service", number)).cloned().ok_or_else(missing)?;
+        let mut service = tx
+            .view()
+            .get::<Service>(Id::new(&id("service", number)))
+            .cloned()
+            .ok_or_else(missing)?;
         service.spec = new_service(number, replicas).spec;
         tx.update(service)
     });
@@ -180,7 +185,7 @@ async fn wait_for_assigned(store: &Store, number: usize, replicas: usize) -> Ben
     let assigned = async {
         loop {
             let (view, service_id) = (store.view(), id("service", number));
-            let tasks = view.tasks_by_service(&service_id);
+            let tasks = view.tasks_by_service(Id::new(&service_id));
             if tasks.filter(|t| t.state() >= TaskState::Assigned).count() >= replicas {
                 return;
             }

@@ -3,6 +3,7 @@
 
 mod attachments;
 
+use swarm_api::time::UnixTime;
 use swarm_api::{Network, NetworkAttachment, Node, Task};
 use swarm_raft_store::View;
 
@@ -37,11 +38,14 @@ impl NetworkConnector {
     ) -> Result<ConnectResult, AllocationError> {
         self.0.update(view);
         let mut no_ids = String::new;
-        let mut pass = Pass::new(&self.0, 0, &mut no_ids);
+        let mut pass = Pass::new(&self.0, UnixTime::EPOCH, &mut no_ids);
         let mut pools = IpPools::new(&pass);
 
-        let address =
-            allocate_address(&mut pass, &mut pools, &task.node_id, &attachment.network_id)?;
+        let network_id = attachment.network_id();
+        let address = match task.node_id() {
+            Some(node_id) => allocate_address(&mut pass, &mut pools, node_id, network_id)?,
+            None => pools.allocate(&mut pass, network_id)?,
+        };
 
         let mut task = task.clone();
         task.networks.push(NetworkAttachment { address, ..attachment });

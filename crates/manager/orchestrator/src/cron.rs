@@ -6,6 +6,7 @@ use croner::parser::{CronParser, Seconds, Year};
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use swarm_api::Schedule;
+use swarm_api::time::UnixTime;
 
 /// Maximum number of missed occurrences that are counted.
 const MAX_OCCURRENCES: u64 = 1000;
@@ -51,42 +52,45 @@ impl CronSchedule {
         };
 
         let parsed = CronSchedule { cron, zone };
-        match parsed.next_after(0) {
+        match parsed.next_after(UnixTime::EPOCH) {
             Some(_) => Ok(parsed),
             None => Err(ScheduleError::NeverMatches(text.clone())),
         }
     }
 
-    /// Returns the first occurrence after `nanos`. Both are in nanoseconds since the epoch.
-    pub fn next_after(&self, nanos: i64) -> Option<i64> {
-        let from = Timestamp::from_nanosecond(i128::from(nanos)).ok()?;
+    /// Returns the first occurrence after `time`.
+    pub fn next_after(&self, time: UnixTime) -> Option<UnixTime> {
+        let from = Timestamp::from_nanosecond(i128::from(time.as_nanos())).ok()?;
         let from = from.to_zoned_datetime(self.zone.clone());
         let next = self.cron.find_next_occurrence(&from, false).ok()?;
-        i64::try_from(next.timestamp().as_nanosecond()).ok()
+        i64::try_from(next.timestamp().as_nanosecond()).ok().map(UnixTime::from_nanos)
     }
 
     /// Counts the occurrences from `first` to `now`, inclusive, up to [`MAX_OCCURRENCES`]. `first` must be an occurrence.
-    pub fn count_occurrences(&self, first: i64, now: i64) -> u64 {
+    pub fn count_occurrences(&self, first: UnixTime, now: UnixTime) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
         times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64
     }
 
     /// Formats a timestamp in the schedule's time zone.
-    pub fn format_time(&self, nanos: i64) -> String {
-        let time = Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or(Timestamp::MAX);
+    pub fn format_time(&self, time: UnixTime) -> String {
+        let time =
+            Timestamp::from_nanosecond(i128::from(time.as_nanos())).unwrap_or(Timestamp::MAX);
         time.to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    const SECOND: i64 = 1_000_000_000;
+    const SECOND: Duration = Duration::from_secs(1);
 
-    fn parse_nanos(text: &str) -> i64 {
+    fn parse_time(text: &str) -> UnixTime {
         let time: Timestamp = text.parse().unwrap();
-        i64::try_from(time.as_nanosecond()).unwrap()
+        UnixTime::from_nanos(i64::try_from(time.as_nanosecond()).unwrap())
     }
 
     fn schedule(cron: &str, timezone: &str) -> Result<CronSchedule, ScheduleError> {
@@ -98,17 +102,17 @@ mod tests {
     fn evaluates_schedule_in_its_time_zone() {
         let berlin = schedule("30 7 * * mon-fri", "Europe/Berlin").unwrap();
         // A Thursday in winter, and a Friday in summer.
-        let winter = berlin.next_after(parse_nanos("2026-12-17T00:00:00Z")).unwrap();
-        let summer = berlin.next_after(parse_nanos("2026-07-03T00:00:00Z")).unwrap();
+        let winter = berlin.next_after(parse_time("2026-12-17T00:00:00Z")).unwrap();
+        let summer = berlin.next_after(parse_time("2026-07-03T00:00:00Z")).unwrap();
         assert_eq!(
             (winter, summer),
-            (parse_nanos("2026-12-17T06:30:00Z"), parse_nanos("2026-07-03T05:30:00Z"))
+            (parse_time("2026-12-17T06:30:00Z"), parse_time("2026-07-03T05:30:00Z"))
         );
         assert_eq!(berlin.format_time(winter), "2026-12-17 07:30 CET");
         let utc = schedule("*/5 * * * *", "").unwrap();
         assert_eq!(
-            utc.next_after(parse_nanos("2026-12-17T00:05:00Z")),
-            Some(parse_nanos("2026-12-17T00:10:00Z"))
+            utc.next_after(parse_time("2026-12-17T00:05:00Z")),
+            Some(parse_time("2026-12-17T00:10:00Z"))
         );
     }
 
@@ -118,7 +122,7 @@ mod tests {
         for (day, before) in
             [("spring", "2026-03-28T12:00:00Z"), ("autumn", "2026-10-24T12:00:00Z")]
         {
-            let first = parse_nanos(before);
+            let first = parse_time(before);
             assert_eq!(
                 night.count_occurrences(night.next_after(first).unwrap(), first + 86_400 * SECOND),
                 1,
@@ -130,8 +134,11 @@ mod tests {
     #[test]
     fn caps_count_of_missed_occurrences() {
         let minutely = schedule("* * * * *", "").unwrap();
-        assert_eq!(minutely.count_occurrences(0, 180 * SECOND), 4);
-        assert_eq!(minutely.count_occurrences(0, i64::MAX / 2), MAX_OCCURRENCES);
+        assert_eq!(minutely.count_occurrences(UnixTime::EPOCH, UnixTime::EPOCH + 180 * SECOND), 4);
+        assert_eq!(
+            minutely.count_occurrences(UnixTime::EPOCH, UnixTime::from_nanos(i64::MAX / 2)),
+            MAX_OCCURRENCES
+        );
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Placement diagnostics: evaluates the scheduler's filters for a task on every node.
 
-use swarm_api::{Service, Task, TaskSpec, Volume};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, Service, Task, TaskSpec, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::NodeFit;
 
@@ -15,14 +17,16 @@ use super::volume::site::{Site, describe, find_site};
 
 /// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a new task of the
 /// service. The result is sorted with the best node first.
-pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: i64) -> Vec<NodeFit> {
+pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: UnixTime) -> Vec<NodeFit> {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
 
     let mut cluster = scheduler_view(&pass);
-    if let Some(task) = task {
-        cluster.release_task(&task.node_id, &task.id);
+    if let Some(task) = task
+        && let Some(node_id) = task.node_id()
+    {
+        cluster.release_task(node_id, task.id());
     }
 
     let drivers = network_drivers(&pass);
@@ -46,7 +50,7 @@ pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: i64) ->
 }
 
 /// Ranks `preferred` first among the eligible nodes. Rank 0 marks an ineligible node.
-fn prefer_node(preferred: &str, fits: &mut [NodeFit]) {
+fn prefer_node(preferred: &Id<Node>, fits: &mut [NodeFit]) {
     fits.sort_by_key(|fit| (fit.rank == 0, fit.node_id != preferred, fit.rank));
 
     let mut next_rank = 1;
@@ -63,7 +67,7 @@ fn prefer_node(preferred: &str, fits: &mut [NodeFit]) {
 fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits: &mut [NodeFit]) {
     let site = find_site(pass, spec, volumes);
     for fit in fits.iter_mut() {
-        fit.has_volumes = volumes.iter().any(|volume| next_copy(volume).0 == fit.node_id);
+        fit.has_volumes = volumes.iter().any(|volume| next_copy(volume).0 == Some(&fit.node_id));
         let failure = match &site {
             Site::Anywhere | Site::AnotherNode(_) => continue,
             Site::Node(node_id) if *node_id == fit.node_id => {
@@ -81,7 +85,7 @@ fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits:
 }
 
 /// Returns the node that holds the task's writable volumes, which is preferred for the slot's next task.
-fn volume_node(task: &Task) -> Option<&str> {
+fn volume_node(task: &Task) -> Option<&Id<Node>> {
     let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
-    (has_volumes && !task.node_id.is_empty()).then_some(task.node_id.as_str())
+    if has_volumes { task.node_id() } else { None }
 }

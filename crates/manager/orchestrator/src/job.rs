@@ -1,11 +1,11 @@
 //! Job run history, stored in the service object. The control API starts a run whenever a job changes, and the
 //! reconciler starts the runs of a cron schedule. Only the reconciler creates tasks.
 
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
 
 /// Starts a new run. Active runs are replaced unless the schedule allows concurrent runs.
-pub fn start_run(service: &mut Service, now: i64, message: &str) {
+pub fn start_run(service: &mut Service, now: UnixTime, message: &str) {
     let iteration = service.latest_run().map_or(0, |run| run.iteration) + 1;
     let allows_concurrent =
         service.schedule().is_some_and(|s| s.concurrency() == Concurrency::Allow);
@@ -19,7 +19,7 @@ pub fn start_run(service: &mut Service, now: i64, message: &str) {
 
     runs.push(JobRun {
         iteration,
-        started_at: Some(from_nanos(now)),
+        started_at: Some(now.into()),
         message: message.to_owned(),
         ..JobRun::default()
     });
@@ -27,9 +27,9 @@ pub fn start_run(service: &mut Service, now: i64, message: &str) {
 }
 
 /// Records the result of a run.
-pub fn finish_run(run: &mut JobRun, now: i64, state: RunState, message: String) {
+pub fn finish_run(run: &mut JobRun, now: UnixTime, state: RunState, message: String) {
     run.set_state(state);
-    run.finished_at = Some(from_nanos(now));
+    run.finished_at = Some(now.into());
     run.message = message;
 }
 
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn job_without_schedule_retains_only_newest_run() {
         let mut service = job(None);
-        (0..3).for_each(|now| start_run(&mut service, now, ""));
+        (0..3).for_each(|now| start_run(&mut service, UnixTime::from_nanos(now), ""));
         assert_eq!(iterations(&service), [3]);
     }
 
@@ -89,12 +89,12 @@ mod tests {
             ..Schedule::default()
         };
         let mut service = job(Some(schedule));
-        (0..5).for_each(|now| start_run(&mut service, now, ""));
+        (0..5).for_each(|now| start_run(&mut service, UnixTime::from_nanos(now), ""));
         assert_eq!(iterations(&service), [1, 2, 3, 4, 5]);
         for run in &mut service.job_status.as_mut().unwrap().runs[1..] {
-            finish_run(run, 9, RunState::Complete, String::new());
+            finish_run(run, UnixTime::from_nanos(9), RunState::Complete, String::new());
         }
-        start_run(&mut service, 10, "");
+        start_run(&mut service, UnixTime::from_nanos(10), "");
         assert_eq!(iterations(&service), [1, 4, 5, 6]);
     }
 }

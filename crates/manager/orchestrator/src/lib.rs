@@ -40,6 +40,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::Service;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_raft_store::View;
 
 pub use allocate::{AddressUsage, AllocationError, address_usage, holds_address, host_routes};
@@ -57,17 +59,18 @@ use orchestrate::settled::is_settled;
 use pass::Pass;
 use pass::cache::PassCache;
 use pass::scope::Scope;
+use pass::wake::WakeupTimes;
 
-/// Runs a pass over the entire view. `now_ns` is the timestamp of the plan's transaction, in nanoseconds since the
-/// epoch. `new_task_id` generates task IDs.
-pub fn compute_plan(view: &View, now_ns: i64, new_task_id: &mut impl FnMut() -> String) -> Plan {
-    compute_scoped_plan(&PassCache::new(view), now_ns, new_task_id, &Scope::full())
+/// Runs a pass over the entire view. `now` is the timestamp of the plan's transaction.
+/// `new_task_id` generates task IDs.
+pub fn compute_plan(view: &View, now: UnixTime, new_task_id: &mut impl FnMut() -> String) -> Plan {
+    compute_scoped_plan(&PassCache::new(view), now, new_task_id, &Scope::full())
 }
 
 /// Runs a pass over `scope`, using the view of `cache`.
 fn compute_scoped_plan(
     cache: &PassCache,
-    now: i64,
+    now: UnixTime,
     new_task_id: &mut dyn FnMut() -> String,
     scope: &Scope,
 ) -> Plan {
@@ -94,7 +97,7 @@ fn compute_scoped_plan(
 
     let unattached =
         pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
-    nodes.extend(unattached.map(|task| task.node_id.clone()));
+    nodes.extend(unattached.filter_map(|task| task.node_id()).map(Id::to_owned));
     for node_id in &nodes {
         allocate::attach_node(pass, &mut pools, node_id);
     }
@@ -105,12 +108,12 @@ fn compute_scoped_plan(
     let mut blocked_services = BTreeSet::new();
     let mut settled_services = BTreeSet::new();
     for service in wakeup_times.keys().filter_map(|id| pass.service(id)) {
-        let waits_for_others = waiting_services.contains(&service.id) && joins_services(service);
+        let waits_for_others = waiting_services.contains(service.id()) && joins_services(service);
         if depends_on::is_blocked(service) || waits_for_others {
-            blocked_services.insert(service.id.clone());
+            blocked_services.insert(service.id().to_owned());
         }
         if is_settled(pass, service) {
-            settled_services.insert(service.id.clone());
+            settled_services.insert(service.id().to_owned());
         }
     }
 
@@ -129,9 +132,9 @@ fn compute_scoped_plan(
 /// plan was full.
 fn orchestrate_all(
     pass: &mut Pass<'_>,
-    services: BTreeSet<String>,
-) -> (BTreeMap<String, Option<i64>>, BTreeSet<String>) {
-    let mut services: Vec<String> = services.into_iter().collect();
+    services: BTreeSet<IdBuf<Service>>,
+) -> (WakeupTimes<Service>, BTreeSet<IdBuf<Service>>) {
+    let mut services: Vec<IdBuf<Service>> = services.into_iter().collect();
     // The sort is stable, so services with equal priority remain in ID order.
     services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
 

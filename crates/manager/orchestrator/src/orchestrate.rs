@@ -16,13 +16,14 @@ mod restart;
 pub(crate) mod settled;
 mod update;
 
-use swarm_api::TaskState;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Service, Task, TaskState};
 
 use super::pass::Pass;
 use super::pass::wake::WakeupTime;
 
 /// Orchestrates one service. Returns the time at which it must be reconciled again even without changes.
-pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
+pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &Id<Service>) -> WakeupTime {
     match pass.service(service_id) {
         Some(service) if settled::is_settled(pass, service) => WakeupTime::default(),
         _ => orchestrate_full(pass, service_id),
@@ -30,7 +31,7 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
 }
 
 /// Like [`orchestrate`], but without the shortcut for services that are already settled.
-pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
+pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) -> WakeupTime {
     let mut wakeup = WakeupTime::default();
     orphan::orphan_tasks(pass, service_id, &mut wakeup);
 
@@ -76,16 +77,17 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
 }
 
 /// Marks all tasks of a deleted service for removal.
-fn remove_all_tasks(pass: &mut Pass<'_>, service_id: &str) {
-    let ids: Vec<String> = pass.tasks_of_service(service_id).map(|t| t.id.clone()).collect();
+fn remove_all_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) {
+    let ids: Vec<IdBuf<Task>> =
+        pass.tasks_of_service(service_id).map(|t| t.id().to_owned()).collect();
     for id in ids {
         pass.raise_desired_state(&id, TaskState::Remove);
 
         // A removed node will never report that the task has stopped.
         if let Some(task) = pass.task(&id)
             && !task.is_terminal()
-            && !task.node_id.is_empty()
-            && pass.node(&task.node_id).is_none()
+            && task.node_id().is_some()
+            && pass.node_of(task).is_none()
         {
             pass.set_observed_state(&id, TaskState::Orphaned, "node was removed from the swarm");
         }

@@ -15,8 +15,9 @@ use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 use swarm_api::cow_arc::CowArc;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Network, Node, Service, Task, TaskSpec, TaskState};
 use swarm_raft_store::View;
 
@@ -26,29 +27,32 @@ use volumes::VolumeChanges;
 /// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would have to be recomputed.
 const MAX_TASKS_PER_PASS: usize = 5_000;
 
+/// The ID of a service and its stored tasks.
+type ServiceTasks<'a> = (IdBuf<Service>, Rc<[&'a Task]>);
+
 /// Working copy of one pass.
 pub(crate) struct Pass<'a> {
     /// Incrementally maintained indexes over the view.
     pub(crate) cache: &'a PassCache,
     pub(crate) view: &'a View,
-    /// Timestamp of the pass, in nanoseconds since the epoch.
-    pub(crate) now: i64,
+    /// Timestamp of the pass.
+    pub(crate) now: UnixTime,
     id_generator: &'a mut dyn FnMut() -> String,
     /// Pending task changes by ID. `None` marks a deletion. Tasks are boxed because they are expensive to move.
-    pub(crate) tasks: FxHashMap<String, Option<Box<Task>>>,
+    pub(crate) tasks: FxHashMap<IdBuf<Task>, Option<Box<Task>>>,
     /// IDs of the tasks created in this pass, by service ID.
-    created_by_service: BTreeMap<String, Vec<String>>,
+    created_by_service: BTreeMap<IdBuf<Service>, Vec<IdBuf<Task>>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
-    assigned_by_node: FxHashMap<String, BTreeSet<String>>,
+    assigned_by_node: FxHashMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
     /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
-    last_service_tasks: RefCell<(String, Rc<[&'a Task]>)>,
+    last_service_tasks: RefCell<Option<ServiceTasks<'a>>>,
     /// The most recently interned spec, shared by tasks created from the same template.
     last_spec: CowArc<TaskSpec>,
-    pub(crate) services: BTreeMap<String, Service>,
-    pub(crate) nodes: BTreeMap<String, Node>,
-    pub(crate) networks: BTreeMap<String, Network>,
+    pub(crate) services: BTreeMap<IdBuf<Service>, Service>,
+    pub(crate) nodes: BTreeMap<IdBuf<Node>, Node>,
+    pub(crate) networks: BTreeMap<IdBuf<Network>, Network>,
     /// Removed networks without remaining addresses.
-    pub(crate) released_networks: Vec<String>,
+    pub(crate) released_networks: Vec<IdBuf<Network>>,
     pub(crate) volumes: VolumeChanges,
 }
 
@@ -56,7 +60,7 @@ impl<'a> Pass<'a> {
     /// Creates a pass over the view of `cache`.
     pub(crate) fn new(
         cache: &'a PassCache,
-        now: i64,
+        now: UnixTime,
         id_generator: &'a mut dyn FnMut() -> String,
     ) -> Self {
         Pass {
@@ -67,7 +71,7 @@ impl<'a> Pass<'a> {
             tasks: FxHashMap::default(),
             created_by_service: BTreeMap::new(),
             assigned_by_node: FxHashMap::default(),
-            last_service_tasks: RefCell::new((String::new(), Rc::new([]))),
+            last_service_tasks: RefCell::new(None),
             last_spec: CowArc::default(),
             services: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -94,35 +98,40 @@ impl<'a> Pass<'a> {
         self.last_spec.clone()
     }
 
-    pub(crate) fn task(&self, id: &str) -> Option<&Task> {
+    pub(crate) fn task(&self, id: &Id<Task>) -> Option<&Task> {
         match self.tasks.get(id) {
             Some(pending) => pending.as_deref(),
             None => self.view.get(id),
         }
     }
 
-    pub(crate) fn service(&self, id: &str) -> Option<&Service> {
+    pub(crate) fn service(&self, id: &Id<Service>) -> Option<&Service> {
         self.services.get(id).or_else(|| self.view.get(id))
     }
 
-    pub(crate) fn node(&self, id: &str) -> Option<&Node> {
+    pub(crate) fn node(&self, id: &Id<Node>) -> Option<&Node> {
         self.nodes.get(id).or_else(|| self.view.get(id))
     }
 
-    pub(crate) fn network(&self, id: &str) -> Option<&Network> {
+    /// Returns the node of the task, or `None` if the task is unassigned or its node was removed.
+    pub(crate) fn node_of(&self, task: &Task) -> Option<&Node> {
+        self.node(task.node_id()?)
+    }
+
+    pub(crate) fn network(&self, id: &Id<Network>) -> Option<&Network> {
         self.networks.get(id).or_else(|| self.view.get(id))
     }
 
     pub(crate) fn all_nodes(&self) -> impl Iterator<Item = &Node> {
-        self.view.all::<Node>().map(|n| self.nodes.get(&n.id).unwrap_or(n))
+        self.view.all::<Node>().map(|n| self.nodes.get(n.id()).unwrap_or(n))
     }
 
     pub(crate) fn all_services(&self) -> impl Iterator<Item = &Service> {
-        self.view.all::<Service>().map(|s| self.services.get(&s.id).unwrap_or(s))
+        self.view.all::<Service>().map(|s| self.services.get(s.id()).unwrap_or(s))
     }
 
     pub(crate) fn all_networks(&self) -> impl Iterator<Item = &Network> {
-        self.view.all::<Network>().map(|n| self.networks.get(&n.id).unwrap_or(n))
+        self.view.all::<Network>().map(|n| self.networks.get(n.id()).unwrap_or(n))
     }
 
     /// Returns all networks, including removed networks that are retained until their tasks stop.
@@ -137,7 +146,7 @@ impl<'a> Pass<'a> {
             .chain(created.filter_map(|id| self.task(id)))
     }
 
-    pub(crate) fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
+    pub(crate) fn tasks_of_service(&self, service_id: &Id<Service>) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.get(service_id).into_iter().flatten();
         let stored = self.stored_tasks(service_id);
         // Indexing lets the iterator own the `Rc` instead of borrowing from it.
@@ -145,19 +154,24 @@ impl<'a> Pass<'a> {
         self.with_pending_changes(stored).chain(created.filter_map(|id| self.task(id)))
     }
 
-    fn stored_tasks(&self, service_id: &str) -> Rc<[&'a Task]> {
-        let (cached_id, tasks) = &mut *self.last_service_tasks.borrow_mut();
-        if cached_id != service_id {
-            service_id.clone_into(cached_id);
-            *tasks = self.view.tasks_by_service(service_id).collect();
+    fn stored_tasks(&self, service_id: &Id<Service>) -> Rc<[&'a Task]> {
+        let mut last = self.last_service_tasks.borrow_mut();
+        if let Some((cached_id, tasks)) = &*last
+            && *cached_id == service_id
+        {
+            return Rc::clone(tasks);
         }
-        Rc::clone(tasks)
+
+        let tasks: Rc<[&Task]> = self.view.tasks_by_service(service_id).collect();
+        *last = Some((service_id.to_owned(), Rc::clone(&tasks)));
+        tasks
     }
 
     /// Returns the tasks assigned or preassigned to the node.
-    pub(crate) fn tasks_of_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
+    pub(crate) fn tasks_of_node(&self, node_id: &Id<Node>) -> impl Iterator<Item = &Task> {
         let moved = self.assigned_by_node.get(node_id).into_iter().flatten();
-        let moved = moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id == node_id);
+        let moved =
+            moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id() == Some(node_id));
         self.with_pending_changes(self.view.tasks_by_node(node_id)).chain(moved)
     }
 
@@ -165,7 +179,7 @@ impl<'a> Pass<'a> {
         &'s self,
         stored: impl Iterator<Item = &'s Task>,
     ) -> impl Iterator<Item = &'s Task> {
-        stored.filter_map(|t| match self.tasks.get(&t.id) {
+        stored.filter_map(|t| match self.tasks.get(t.id()) {
             Some(pending) => pending.as_deref(),
             None => Some(t),
         })
@@ -173,35 +187,35 @@ impl<'a> Pass<'a> {
 
     /// Adds or replaces a task.
     pub(crate) fn put_task(&mut self, task: Task) {
-        let stored = self.view.get::<Task>(&task.id);
-        let pending = self.tasks.get(&task.id).map(Option::as_deref);
+        let stored = self.view.get::<Task>(task.id());
+        let pending = self.tasks.get(task.id()).map(Option::as_deref);
         if pending.unwrap_or(stored) == Some(&task) {
             return;
         }
 
         let is_new = stored.is_none() && pending.is_none();
-        if stored.is_none_or(|stored| stored.node_id != task.node_id) {
-            self.record_move(&task.id, &task.node_id);
+        if let Some(node_id) = task.node_id()
+            && stored.is_none_or(|stored| stored.node_id != task.node_id)
+        {
+            self.record_move(task.id(), node_id);
         }
         if is_new {
-            let created = self.created_by_service.entry(task.service_id.clone()).or_default();
-            created.push(task.id.clone());
+            let created = self.created_by_service.entry(task.service_id().to_owned()).or_default();
+            created.push(task.id().to_owned());
         }
-        self.tasks.insert(task.id.clone(), Some(Box::new(task)));
+        self.tasks.insert(task.id().to_owned(), Some(Box::new(task)));
     }
 
-    fn record_move(&mut self, id: &str, node_id: &str) {
-        if !node_id.is_empty() {
-            self.assigned_by_node.entry(node_id.to_owned()).or_default().insert(id.to_owned());
-        }
+    fn record_move(&mut self, id: &Id<Task>, node_id: &Id<Node>) {
+        self.assigned_by_node.entry(node_id.to_owned()).or_default().insert(id.to_owned());
     }
 
-    pub(crate) fn remove_task(&mut self, id: &str) {
+    pub(crate) fn remove_task(&mut self, id: &Id<Task>) {
         self.tasks.insert(id.to_owned(), None);
     }
 
     /// Applies `edit` to the task. No-op if the task does not exist.
-    pub(crate) fn edit_task(&mut self, id: &str, edit: impl FnOnce(&mut Task)) {
+    pub(crate) fn edit_task(&mut self, id: &Id<Task>, edit: impl FnOnce(&mut Task)) {
         let Some(pending) = self.tasks.get_mut(id) else {
             let Some(mut task) = self.view.get::<Task>(id).cloned() else { return };
             edit(&mut task);
@@ -212,21 +226,23 @@ impl<'a> Pass<'a> {
         let Some(task) = pending else { return };
         let old_node_id = task.node_id.clone();
         edit(task);
-        if task.node_id != old_node_id {
-            let node_id = task.node_id.clone();
+        if task.node_id != old_node_id
+            && let Some(node_id) = task.node_id()
+        {
+            let node_id = node_id.to_owned();
             self.record_move(id, &node_id);
         }
     }
 
     /// Raises the task's desired state. The desired state never decreases.
-    pub(crate) fn raise_desired_state(&mut self, id: &str, desired: TaskState) {
+    pub(crate) fn raise_desired_state(&mut self, id: &Id<Task>, desired: TaskState) {
         if self.task(id).is_some_and(|t| t.desired_state() < desired) {
             self.edit_task(id, |t| t.set_desired_state(desired));
         }
     }
 
     /// Sets the task's observed state, for transitions determined by the manager.
-    pub(crate) fn set_observed_state(&mut self, id: &str, state: TaskState, message: &str) {
+    pub(crate) fn set_observed_state(&mut self, id: &Id<Task>, state: TaskState, message: &str) {
         let now = self.now;
         self.edit_task(id, |t| {
             let status = t.status.get_or_insert_default();
@@ -235,19 +251,19 @@ impl<'a> Pass<'a> {
             }
             status.set_state(state);
             message.clone_into(&mut status.message);
-            status.timestamp = Some(from_nanos(now));
+            status.timestamp = Some(now.into());
         });
     }
 
     pub(crate) fn put_service(&mut self, service: Service) {
-        if self.service(&service.id) != Some(&service) {
-            self.services.insert(service.id.clone(), service);
+        if self.service(service.id()) != Some(&service) {
+            self.services.insert(service.id().to_owned(), service);
         }
     }
 
     pub(crate) fn put_node(&mut self, node: Node) {
-        if self.node(&node.id) != Some(&node) {
-            self.nodes.insert(node.id.clone(), node);
+        if self.node(node.id()) != Some(&node) {
+            self.nodes.insert(node.id().to_owned(), node);
         }
     }
 
@@ -257,17 +273,17 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns the time of the task's last change, at most the current time. Tasks changed in this pass return the current time.
-    pub(crate) fn changed_at(&self, task: &Task) -> i64 {
-        if self.tasks.contains_key(&task.id) {
+    pub(crate) fn changed_at(&self, task: &Task) -> UnixTime {
+        if self.tasks.contains_key(task.id()) {
             return self.now;
         }
 
         let stored = task.meta().and_then(|m| m.updated_at.as_ref().or(m.created_at.as_ref()));
-        stored.map_or(self.now, to_nanos).min(self.now)
+        stored.map_or(self.now, UnixTime::from).min(self.now)
     }
 
     /// Returns the task's creation time, or the current time if it was created in this pass.
-    pub(crate) fn created_at(&self, task: &Task) -> i64 {
-        task.meta().and_then(|m| m.created_at.as_ref()).map_or(self.now, to_nanos)
+    pub(crate) fn created_at(&self, task: &Task) -> UnixTime {
+        task.meta().and_then(|m| m.created_at.as_ref()).map_or(self.now, UnixTime::from)
     }
 }

@@ -3,6 +3,8 @@
 
 pub mod automatic;
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, Service, Task, TaskState, UpdateState};
 use swarm_raft_store::{StoreError, Transaction, View};
 use swarm_scheduler::{Imbalance, Move, RebalanceLimits, rebalance};
@@ -25,7 +27,7 @@ pub struct Relocation {
 }
 
 /// Returns the best moves within `limits`.
-pub fn plan_relocations(view: &View, now: i64, limits: RebalanceLimits) -> Vec<Relocation> {
+pub fn plan_relocations(view: &View, now: UnixTime, limits: RebalanceLimits) -> Vec<Relocation> {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
@@ -51,7 +53,7 @@ fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Ta
     }
 
     let mut tasks: Vec<&Task> =
-        pass.tasks_of_service(&service.id).filter(|task| is_running(task)).collect();
+        pass.tasks_of_service(service.id()).filter(|task| is_running(task)).collect();
     let has_all_replicas = tasks.len() as u64 >= replicas(service);
 
     // Skip tasks that are already being moved, and tasks that must stay with their volumes.
@@ -63,8 +65,8 @@ fn is_running(task: &Task) -> bool {
     task.should_run() && task.state() == TaskState::Running
 }
 
-fn hostname(view: &View, node_id: &str) -> String {
-    view.get::<Node>(node_id).map_or(node_id, Node::hostname).to_owned()
+fn hostname(view: &View, node_id: &Id<Node>) -> String {
+    view.get::<Node>(node_id).map_or(node_id.as_str(), Node::hostname).to_owned()
 }
 
 fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
@@ -94,7 +96,7 @@ fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
 pub fn relocate(tx: &mut Transaction, moves: &[Relocation]) -> Result<usize, StoreError> {
     let mut count = 0;
     for relocation in moves {
-        let task = tx.view().get::<Task>(&relocation.task.id);
+        let task = tx.view().get::<Task>(relocation.task.id());
         let Some(mut task) = task.filter(|task| is_running(task)).cloned() else { continue };
 
         task.eviction_reason.clone_from(&relocation.reason);

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use swarm_api::Task;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, Task, Volume};
 use swarm_raft_store::{Action, Change, Commit, Lagged, Store, StoreError, Subscription};
 use tokio_util::sync::CancellationToken;
 
@@ -64,11 +66,11 @@ pub(super) struct Runner {
     scope: Scope,
     backlog: Backlog,
     cache: PassCache,
-    wakeup_times: BTreeMap<String, i64>,
-    volume_wakeup_times: BTreeMap<String, i64>,
-    waiting_services: BTreeSet<String>,
-    blocked_services: BTreeSet<String>,
-    settled_services: BTreeSet<String>,
+    wakeup_times: BTreeMap<IdBuf<Service>, UnixTime>,
+    volume_wakeup_times: BTreeMap<IdBuf<Volume>, UnixTime>,
+    waiting_services: BTreeSet<IdBuf<Service>>,
+    blocked_services: BTreeSet<IdBuf<Service>>,
+    settled_services: BTreeSet<IdBuf<Service>>,
 }
 
 impl Runner {
@@ -139,12 +141,12 @@ impl Runner {
         };
         change.action == Action::Updated
             && self.blocked_services.is_empty()
-            && self.settled_services.contains(&new.service_id)
+            && self.settled_services.contains(new.service_id())
             && is_normal_progress(old, new)
     }
 
     fn add_due_objects(&mut self) {
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         for (id, time) in &self.wakeup_times {
             if *time <= now {
                 self.scope.services.insert(id.clone());
@@ -157,20 +159,22 @@ impl Runner {
         }
     }
 
-    /// Returns the pending wake-up times by service or volume ID.
-    pub(super) fn wakeup_times(&self) -> impl Iterator<Item = (&str, i64)> {
-        let times = self.wakeup_times.iter().chain(&self.volume_wakeup_times);
-        times.map(|(id, time)| (id.as_str(), *time))
+    /// Returns the earliest wake-up time of the volumes and of the included services.
+    pub(super) fn next_wakeup(
+        &self,
+        is_included: impl Fn(&Id<Service>) -> bool,
+    ) -> Option<UnixTime> {
+        let services = self.wakeup_times.iter().filter(|(id, _)| is_included(id));
+        services.map(|(_, time)| time).chain(self.volume_wakeup_times.values()).min().copied()
     }
 
     async fn wait_for_commit_or_timer(&mut self, events: &mut Subscription) {
-        let now = self.clock.now_nanos();
-        let next = self.wakeup_times().map(|(_, time)| time).min();
-        let delay = next.map(|time| time.saturating_sub(now).max(0).unsigned_abs());
+        let now = self.clock.now();
+        let delay = self.next_wakeup(|_| true).map(|time| time.saturating_duration_since(now));
 
         let timer = async {
             match delay {
-                Some(nanos) => tokio::time::sleep(Duration::from_nanos(nanos)).await,
+                Some(delay) => tokio::time::sleep(delay).await,
                 None => std::future::pending().await,
             }
         };
@@ -198,7 +202,7 @@ impl Runner {
         // The dependencies of blocked services may have changed.
         scope.services.extend(self.blocked_services.iter().cloned());
 
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         let result = self
             .store
             .transact(now, |tx| {

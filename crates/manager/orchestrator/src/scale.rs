@@ -1,6 +1,6 @@
 //! Commits scale events.
 
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{ScaleEvent, Service, service_spec::Mode};
 use swarm_raft_store::{Store, StoreError};
 
@@ -13,11 +13,11 @@ pub async fn commit(
     store: &Store,
     evaluated: &Service,
     event: &ScaleEvent,
-    now: i64,
+    now: UnixTime,
     still_applies: impl Fn(&Service) -> bool + Sync,
 ) -> Result<(), StoreError> {
     let result = store.transact(now, |tx| {
-        let current = tx.view().get::<Service>(&evaluated.id).filter(|service| {
+        let current = tx.view().get::<Service>(evaluated.id()).filter(|service| {
             service.replicas() == Some(event.from)
                 && service.autoscale() == evaluated.autoscale()
                 && still_applies(service)
@@ -42,9 +42,9 @@ pub async fn commit(
 }
 
 /// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing if it has replicas.
-pub async fn wake(store: &Store, service: &Service, now: i64) -> Result<(), StoreError> {
+pub async fn wake(store: &Store, service: &Service, now: UnixTime) -> Result<(), StoreError> {
     let event = ScaleEvent {
-        timestamp: Some(from_nanos(now)),
+        timestamp: Some(now.into()),
         from: 0,
         to: 1,
         reason: "woken by a request".to_owned(),

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Node, PlacementStrategy, Service, Task, TaskState};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Network, Node, PlacementStrategy, Service, Task, TaskState};
 use swarm_scheduler::{Candidate, ClusterView, Decision, Outcome, Preemption, TaskGroup, schedule};
 
 use super::allocate::{AllocationError, IpPools, allocate_service, attach_task};
@@ -19,21 +20,21 @@ use stateful::StatefulScheduler;
 use volume_affinity::schedule_with_affinity;
 
 /// Pending tasks by service ID and spec version, in scheduling order.
-type PendingTasks = BTreeMap<(String, u64), Vec<Task>>;
+type PendingTasks = BTreeMap<(IdBuf<Service>, u64), Vec<Task>>;
 
 /// Schedules the pending tasks of `services`. Returns the services that still have pending tasks.
 pub(crate) fn schedule_pending(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
-    services: impl Iterator<Item = String>,
-) -> BTreeSet<String> {
+    services: impl Iterator<Item = IdBuf<Service>>,
+) -> BTreeSet<IdBuf<Service>> {
     let mut pending = PendingTasks::new();
-    let services: Vec<String> = services.collect();
+    let services: Vec<IdBuf<Service>> = services.collect();
     for service_id in &services {
         if let Err(error) = allocate_service(pass, pools, service_id) {
             let reason = error.to_string();
             for task in pending_tasks(pass, service_id) {
-                pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+                pass.set_observed_state(task.id(), TaskState::Pending, &reason);
             }
             continue;
         }
@@ -46,7 +47,7 @@ pub(crate) fn schedule_pending(
             if let Some(reason) = &wait_reason
                 && current_version == Some(task.spec_version)
             {
-                pass.set_observed_state(&task.id, TaskState::Pending, reason);
+                pass.set_observed_state(task.id(), TaskState::Pending, reason);
             } else {
                 let group = (service_id.clone(), task.spec_version);
                 pending.entry(group).or_default().push(task);
@@ -67,10 +68,10 @@ pub(crate) fn is_pending(task: &Task) -> bool {
     task.should_run() && task.state() < TaskState::Assigned
 }
 
-fn pending_tasks(pass: &Pass<'_>, service_id: &str) -> Vec<Task> {
+fn pending_tasks(pass: &Pass<'_>, service_id: &Id<Service>) -> Vec<Task> {
     let pending = pass.tasks_of_service(service_id).filter(|t| is_pending(t));
     let mut tasks: Vec<&Task> = pending.collect();
-    tasks.sort_by(|a, b| (a.slot, &a.id).cmp(&(b.slot, &b.id)));
+    tasks.sort_by(|a, b| (a.slot, a.id()).cmp(&(b.slot, b.id())));
     tasks.into_iter().cloned().collect()
 }
 
@@ -88,7 +89,7 @@ fn place_tasks(
     pending: PendingTasks,
     cluster: &mut ClusterView,
 ) {
-    let services: BTreeMap<String, Service> = pending
+    let services: BTreeMap<IdBuf<Service>, Service> = pending
         .keys()
         .filter_map(|(id, _)| Some((id.clone(), pass.service(id)?.clone())))
         .collect();
@@ -103,7 +104,7 @@ fn place_tasks(
     }
 
     for decision in decisions {
-        let service = pass.task(&decision.task_id).and_then(|t| services.get(&t.service_id));
+        let service = pass.task(&decision.task_id).and_then(|t| services.get(t.service_id()));
         if let Some(service) = service {
             apply_decision(pass, pools, cluster, service, decision);
         }
@@ -115,8 +116,8 @@ fn schedule_groups(
     pass: &Pass<'_>,
     cluster: &mut ClusterView,
     pending: &PendingTasks,
-    services: &BTreeMap<String, Service>,
-    drivers: &BTreeMap<String, String>,
+    services: &BTreeMap<IdBuf<Service>, Service>,
+    drivers: &BTreeMap<IdBuf<Network>, String>,
 ) -> Vec<Decision> {
     let mut groups: Vec<TaskGroup<'_>> = Vec::new();
     for ((service_id, _), tasks) in pending {
@@ -145,7 +146,7 @@ fn apply_decision(
     cluster: &mut ClusterView,
     service: &Service,
     decision: Decision,
-) -> Option<String> {
+) -> Option<IdBuf<Node>> {
     let task = pass.task(&decision.task_id)?.clone();
     let stop_first_reason = match &decision.outcome {
         Outcome::StopFirst { reason, .. } => Some(reason.clone()),
@@ -156,7 +157,7 @@ fn apply_decision(
         Outcome::Unschedulable(reason) => reason,
         Outcome::Preempt(preemption) => {
             // The scheduler has placed all tasks of this pass, so the reservation is no longer needed.
-            cluster.release_task(&preemption.node_id, &task.id);
+            cluster.release_task(&preemption.node_id, task.id());
             preempt(pass, service, &task, &preemption)
         }
         Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
@@ -171,14 +172,14 @@ fn apply_decision(
             ) {
                 Ok(()) => return Some(node_id),
                 Err(error) => {
-                    cluster.release_task(&node_id, &task.id);
+                    cluster.release_task(&node_id, task.id());
                     predecessor::reclaim_address(pass, pools, &task, &error)
                 }
             }
         }
     };
 
-    pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+    pass.set_observed_state(task.id(), TaskState::Pending, &reason);
     None
 }
 
@@ -186,16 +187,17 @@ fn apply_decision(
 pub(crate) fn task_group<'a>(
     service: &'a Service,
     tasks: &[&'a Task],
-    drivers: &'a BTreeMap<String, String>,
+    drivers: &'a BTreeMap<IdBuf<Network>, String>,
 ) -> Option<TaskGroup<'a>> {
     let (spec, spec_version) = match tasks.first() {
         Some(task) => (task.spec.as_deref()?, task.spec_version),
         None => (service.task_spec()?, service.spec_version),
     };
-    let network_drivers = spec.networks.iter().filter_map(|config| drivers.get(&config.target));
+    let network_drivers =
+        spec.networks.iter().filter_map(|config| drivers.get(config.network_id()));
 
     Some(TaskGroup {
-        service_id: &service.id,
+        service_id: service.id(),
         spec_version,
         spec,
         ports: service.endpoint.as_ref().map_or(&[][..], |e| &e.ports),
@@ -205,8 +207,8 @@ pub(crate) fn task_group<'a>(
 }
 
 /// Returns the driver names by network ID.
-pub(crate) fn network_drivers(pass: &Pass<'_>) -> BTreeMap<String, String> {
-    pass.all_networks().map(|n| (n.id.clone(), n.driver().name().to_owned())).collect()
+pub(crate) fn network_drivers(pass: &Pass<'_>) -> BTreeMap<IdBuf<Network>, String> {
+    pass.all_networks().map(|n| (n.id().to_owned(), n.driver().name().to_owned())).collect()
 }
 
 /// Shuts down the tasks displaced by a higher-priority task. Returns that task's pending message.
@@ -226,8 +228,7 @@ fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Pre
 }
 
 fn candidate(task: &Task) -> Candidate<'_> {
-    let node_id = Some(task.node_id.as_str()).filter(|id| !id.is_empty());
-    Candidate { task_id: &task.id, node_id, predecessor: None }
+    Candidate { task_id: task.id(), node_id: task.node_id(), predecessor: None }
 }
 
 /// Allocates the task's addresses and records the scheduler's decision in the task.
@@ -237,17 +238,17 @@ fn assign_to_node(
     cluster: &ClusterView,
     service: &Service,
     task: &Task,
-    node_id: &str,
+    node_id: &Id<Node>,
     stop_first_reason: Option<&str>,
 ) -> Result<(), AllocationError> {
     let pools = pools.get_or_insert_with(|| IpPools::new(pass));
     let networks = attach_task(pass, pools, service, task, node_id)?;
-    let generic_resources = cluster.assigned_generic_resources(node_id, &task.id).to_vec();
+    let generic_resources = cluster.assigned_generic_resources(node_id, task.id()).to_vec();
 
     let is_stop_first = stop_first_reason.is_some();
     let stop_first_reason = stop_first_reason.unwrap_or_default();
-    pass.edit_task(&task.id, |t| {
-        node_id.clone_into(&mut t.node_id);
+    pass.edit_task(task.id(), |t| {
+        t.node_id = node_id.into();
         t.networks = networks;
         t.assigned_generic_resources = generic_resources;
         t.scheduled_stop_first = is_stop_first;
@@ -255,7 +256,7 @@ fn assign_to_node(
         t.endpoint.clone_from(&service.endpoint);
     });
 
-    let mut message = if task.node_id.is_empty() {
+    let mut message = if task.node_id().is_none() {
         "scheduler assigned task to node".to_owned()
     } else {
         "scheduler confirmed task can run on preassigned node".to_owned()
@@ -263,7 +264,7 @@ fn assign_to_node(
     if !stop_first_reason.is_empty() {
         message += &format!(" (stop-first: {stop_first_reason})");
     }
-    pass.set_observed_state(&task.id, TaskState::Assigned, &message);
+    pass.set_observed_state(task.id(), TaskState::Assigned, &message);
     Ok(())
 }
 
@@ -288,8 +289,9 @@ fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     cluster.priorities = None;
     if spec.is_some_and(|spec| spec.preemption) {
         let prioritized = pass.all_services().filter(|service| service.priority() != 0);
-        cluster.priorities =
-            Some(prioritized.map(|service| (service.id.clone(), service.priority())).collect());
+        cluster.priorities = Some(
+            prioritized.map(|service| (service.id().to_owned(), service.priority())).collect(),
+        );
     }
 }
 

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures::FutureExt;
-use swarm_api::time::nanos;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{CanaryVerdict, Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
@@ -27,15 +28,15 @@ const MAX_REAL_TIME: Duration = Duration::from_secs(20);
 /// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires. Returns whether it converged.
 pub async fn simulate(
     store: &Store,
-    start: i64,
+    start: UnixTime,
     cancel: &CancellationToken,
 ) -> Result<bool, ReconcileError> {
-    let time = Arc::new(AtomicI64::new(start));
+    let time = Arc::new(AtomicI64::new(start.as_nanos()));
     let clock_time = Arc::clone(&time);
     let clock = Clock::new(move || {
         UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed).unsigned_abs())
     });
-    let end = start.saturating_add(nanos(MAX_SIMULATED_TIME));
+    let end = start + MAX_SIMULATED_TIME;
     let started = Instant::now();
 
     let mut runner = Runner::new(store.clone(), clock.clone());
@@ -49,7 +50,7 @@ pub async fn simulate(
 
         // Each step does the first of these that is possible: run a pass, let the agents report,
         // pass a canary step, or advance the clock.
-        let now = time.load(Ordering::Relaxed);
+        let now = UnixTime::from_nanos(time.load(Ordering::Relaxed));
         if runner.collect_work(&mut events) {
             runner.run_pass().await?;
             continue;
@@ -63,13 +64,9 @@ pub async fn simulate(
 
         // Ignore cron jobs, which never converge.
         let view = store.view();
-        let next_wakeup = runner
-            .wakeup_times()
-            .filter(|(id, wake_at)| !is_cron_job(&view, id) && *wake_at <= end)
-            .map(|(_, wake_at)| wake_at)
-            .min();
-        let Some(wake_at) = next_wakeup else { return Ok(true) };
-        time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed);
+        let next_wakeup = runner.next_wakeup(|id| !is_cron_job(&view, id));
+        let Some(wake_at) = next_wakeup.filter(|time| *time <= end) else { return Ok(true) };
+        time.store(wake_at.max(now + Duration::from_nanos(1)).as_nanos(), Ordering::Relaxed);
     }
 
     Ok(false)
@@ -98,7 +95,7 @@ fn awaits_verdict(service: &Service) -> bool {
         && !service.is_update_paused()
 }
 
-fn is_cron_job(view: &View, service_id: &str) -> bool {
+fn is_cron_job(view: &View, service_id: &Id<Service>) -> bool {
     let spec = view.get::<Service>(service_id).and_then(|service| service.spec.as_ref());
     spec.is_some_and(|spec| spec.schedule.is_some())
 }
@@ -106,7 +103,7 @@ fn is_cron_job(view: &View, service_id: &str) -> bool {
 /// Simulated agents for all reachable nodes.
 struct SimulatedAgents {
     /// IDs of tasks that may need a status report. `None` selects all tasks.
-    changed_task_ids: Option<Vec<String>>,
+    changed_task_ids: Option<Vec<IdBuf<Task>>>,
     events: Subscription,
 }
 
@@ -115,17 +112,18 @@ impl SimulatedAgents {
     async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
         self.collect_changes();
         let view = store.view();
-        let pending: Vec<String> = match self.changed_task_ids.take() {
+        let pending: Vec<IdBuf<Task>> = match self.changed_task_ids.take() {
             Some(ids) => ids,
-            None => {
-                view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
-            }
+            None => view
+                .all::<Task>()
+                .filter(|t| t.occupies_node())
+                .map(|t| t.id().to_owned())
+                .collect(),
         };
 
         let tasks = pending.iter().filter_map(|id| view.get::<Task>(id));
-        let updates: Vec<(&str, TaskStatusUpdate)> = tasks
-            .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
-            .collect();
+        let updates: Vec<(&Id<Node>, TaskStatusUpdate)> =
+            tasks.filter_map(|task| Some((task.node_id()?, next_status(&view, task)?))).collect();
 
         // A commit lets these tasks proceed without changing them.
         let awaiting = pending.iter().filter(|id| {
@@ -135,7 +133,7 @@ impl SimulatedAgents {
 
         let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
         record_task_statuses(store, clock, &updates).await?;
-        let has_progress = store.transact(clock.now_nanos(), volume::report_operations).await?;
+        let has_progress = store.transact(clock.now(), volume::report_operations).await?;
         Ok(has_progress || !updates.is_empty())
     }
 
@@ -148,7 +146,7 @@ impl SimulatedAgents {
             };
             let tasks = commit.changes.iter().filter_map(|change| change.object::<Task>());
             if let Some(pending) = &mut self.changed_task_ids {
-                pending.extend(tasks.map(|task| task.id.clone()));
+                pending.extend(tasks.map(|task| task.id().to_owned()));
             }
         }
     }
@@ -156,7 +154,7 @@ impl SimulatedAgents {
 
 /// Returns the task's next status report, or `None` if there is no change or its node is down.
 fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
-    let reachable = view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down());
+    let reachable = view.node_of(task).is_some_and(|node| !node.is_down());
     let awaiting_volumes = volume::is_awaiting_volumes(view, task);
     let state = match task.desired_state() {
         _ if awaiting_volumes => task.state().max(TaskState::Preparing),

@@ -9,9 +9,10 @@ pub(crate) mod up_to_date;
 
 use std::collections::BTreeMap;
 
-use swarm_api::time::to_nanos;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{
-    Mount, Network, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,
+    Mount, Network, Node, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,
     UpdateConfig, UpdateOrder,
 };
 
@@ -26,23 +27,28 @@ pub(crate) struct Slot {
     pub(crate) job_iteration: u64,
     /// Slot number, or 0 for a global service.
     pub(crate) number: u64,
-    /// Node ID for a global service, otherwise empty.
-    pub(crate) node_id: String,
+    /// Node ID for a global service, otherwise `None`.
+    pub(crate) node_id: Option<IdBuf<Node>>,
     /// Whether this is the additional slot of a canary release; see `Task.canary`.
     pub(crate) canary: bool,
 }
 
 impl Slot {
     pub(crate) fn for_task(task: &Task) -> Slot {
-        let node_id = if task.slot == 0 { task.node_id.clone() } else { String::new() };
+        let node_id = if task.slot == 0 { task.node_id().map(Id::to_owned) } else { None };
         Slot { job_iteration: task.job_iteration, number: task.slot, node_id, canary: task.canary }
+    }
+
+    /// Returns the node of a global service's slot, unless it was removed.
+    pub(crate) fn node<'p>(&self, pass: &'p Pass<'_>) -> Option<&'p Node> {
+        pass.node(self.node_id.as_deref()?)
     }
 }
 
 /// Returns the service's tasks by slot, oldest first.
 pub(crate) fn tasks_by_slot<'d>(
     pass: &'d Pass<'_>,
-    service_id: &str,
+    service_id: &Id<Service>,
 ) -> BTreeMap<Slot, Vec<&'d Task>> {
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     // Include tasks marked for removal, because a new task in the slot must wait for them to stop.
@@ -51,7 +57,9 @@ pub(crate) fn tasks_by_slot<'d>(
     }
 
     for tasks in slots.values_mut() {
-        tasks.sort_by(|a, b| (pass.creation_order(a), &a.id).cmp(&(pass.creation_order(b), &b.id)));
+        tasks.sort_by(|a, b| {
+            (pass.creation_order(a), a.id()).cmp(&(pass.creation_order(b), b.id()))
+        });
     }
     slots
 }
@@ -59,7 +67,7 @@ pub(crate) fn tasks_by_slot<'d>(
 /// Returns the other tasks in the task's slot.
 pub(crate) fn siblings<'d>(pass: &'d Pass<'_>, task: &'d Task) -> impl Iterator<Item = &'d Task> {
     let slot = Slot::for_task(task);
-    let tasks = pass.tasks_of_service(&task.service_id);
+    let tasks = pass.tasks_of_service(task.service_id());
     tasks.filter(move |other| other.id != task.id && Slot::for_task(other) == slot)
 }
 
@@ -85,10 +93,10 @@ fn termination_reason(task: &Task) -> TerminationReason {
         .map_or(TerminationReason::Unspecified, |status| status.termination_reason())
 }
 
-/// Returns the timestamp of the task's status, in nanoseconds since the epoch.
-pub(crate) fn status_time(task: &Task) -> i64 {
+/// Returns the timestamp of the task's status.
+pub(crate) fn status_time(task: &Task) -> UnixTime {
     let timestamp = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
-    timestamp.map_or(0, to_nanos)
+    timestamp.map_or(UnixTime::EPOCH, UnixTime::from)
 }
 
 /// Returns the desired replica count, or 1 if the service mode has none.
@@ -124,7 +132,7 @@ pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
 
 /// Returns whether the task is ready to start and is waiting only for its predecessor.
 pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
-    let due = task.start_after.as_ref().map(to_nanos).is_none_or(|at| at <= pass.now);
+    let due = task.start_after.as_ref().map(UnixTime::from).is_none_or(|at| at <= pass.now);
     task.desired_state() == TaskState::Ready
         && task.state() == TaskState::Ready
         && due
@@ -148,7 +156,7 @@ pub(crate) fn ingress_network<'d>(pass: &'d Pass<'_>) -> Option<&'d Network> {
 
 /// Returns whether the task progressed far enough to create its volumes.
 pub(crate) fn was_prepared(task: &Task) -> bool {
-    !task.node_id.is_empty()
+    task.node_id().is_some()
         && task.state() >= TaskState::Ready
         && !matches!(task.state(), TaskState::Rejected | TaskState::Orphaned)
 }

@@ -4,10 +4,11 @@
 use std::net::Ipv4Addr;
 
 use prost::Message;
-use swarm_api::time::from_nanos;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
-    NetworkAttachment, RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate,
-    TerminationReason, id, name,
+    Network, NetworkAttachment, Node, RejectedStatus, Task, TaskState, TaskStatus,
+    TaskStatusUpdate, TerminationReason, id, name,
 };
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Transaction};
@@ -27,12 +28,12 @@ const MAX_CONTAINER_STATUS_BYTES: usize = 512;
 pub async fn record_task_statuses(
     store: &Store,
     clock: &Clock,
-    updates: &[(&str, &TaskStatusUpdate)],
+    updates: &[(&Id<Node>, &TaskStatusUpdate)],
 ) -> Result<Vec<RejectedStatus>, StoreError> {
     let mut remaining = updates;
     let mut rejected = Vec::new();
     while let Some((_, first)) = remaining.first() {
-        let now = clock.now_nanos();
+        let now = clock.now();
         let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
         let processed = match result {
             Ok(count) => count,
@@ -54,8 +55,8 @@ pub async fn record_task_statuses(
 /// Writes as many updates as fit in one commit, at least one, and returns the count.
 fn write_partial_batch(
     tx: &mut Transaction,
-    updates: &[(&str, &TaskStatusUpdate)],
-    now: i64,
+    updates: &[(&Id<Node>, &TaskStatusUpdate)],
+    now: UnixTime,
 ) -> Result<usize, StoreError> {
     let mut budget = CommitBudget::new();
     for (index, (node_id, update)) in updates.iter().enumerate() {
@@ -72,12 +73,12 @@ fn write_partial_batch(
 /// clock, because delays are computed from them and agent clocks may differ.
 fn apply_update(
     tx: &Transaction,
-    node_id: &str,
+    node_id: &Id<Node>,
     update: &TaskStatusUpdate,
-    now: i64,
+    now: UnixTime,
 ) -> Option<Task> {
-    let task = tx.view().get::<Task>(&update.task_id)?;
-    if task.node_id != *node_id {
+    let task = tx.view().get::<Task>(update.task_id())?;
+    if task.node_id() != Some(node_id) {
         return None;
     }
 
@@ -89,7 +90,7 @@ fn apply_update(
     let mut task = task.clone();
     let state_advances = status.state() > task.state();
     let previous_timestamp = task.status.as_ref().and_then(|s| s.timestamp);
-    let timestamp = if state_advances { Some(from_nanos(now)) } else { previous_timestamp };
+    let timestamp = if state_advances { Some(now.into()) } else { previous_timestamp };
     if state_advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
     }
@@ -123,7 +124,7 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_STATUS_BYTES) {
         status.container = None;
     }
-    let prefix = id::container_prefix(&task.id);
+    let prefix = id::container_prefix(task.id());
     if let Some(container) = &mut status.container
         && !container.container_id.starts_with(&prefix)
     {
@@ -136,7 +137,7 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
         .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
     status
         .allocated_addresses
-        .retain(|network_id, address| accepts_address(task, network_id, address));
+        .retain(|network_id, address| accepts_address(task, Id::new(network_id), address));
 
     status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
     let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
@@ -147,14 +148,14 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
 
 /// Returns whether a node may report `address` for the task: it must be a unicast address, in one
 /// of the task's networks, and must not replace an address that the task already has.
-fn accepts_address(task: &Task, network_id: &str, address: &str) -> bool {
+fn accepts_address(task: &Task, network_id: &Id<Network>, address: &str) -> bool {
     let Ok(ip) = address.parse::<Ipv4Addr>() else { return false };
     if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast() {
         return false;
     }
 
     task.networks.iter().any(|attachment| {
-        attachment.network_id == network_id
+        attachment.network_id() == network_id
             && (attachment.address.is_empty() || attachment.address == address)
     })
 }

@@ -4,10 +4,12 @@
 pub mod events;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::executor::block_on;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointSpec, GlobalMode, Mount, Network,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeAvailability, NodeDescription, NodeSpec,
@@ -21,15 +23,15 @@ use super::{PassCache, Plan, Scope, compute_scoped_plan};
 use crate::job;
 use crate::simulate::volume::{is_awaiting_volumes, report_operations};
 
-/// One second in nanoseconds.
-pub const SECOND: i64 = 1_000_000_000;
+/// The unit of the tests' delays.
+pub const SECOND: Duration = Duration::from_secs(1);
 /// Maximum number of passes before the cluster must converge.
 pub(crate) const MAX_PASSES: usize = 20;
 
-/// A simulated cluster with a manual clock. `now` is in nanoseconds since the epoch.
+/// A simulated cluster with a manual clock.
 pub struct World {
     pub store: Store,
-    pub now: i64,
+    pub now: UnixTime,
     task_count: u64,
 }
 
@@ -44,7 +46,11 @@ pub fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 impl World {
     /// Creates a cluster with an ingress network and the given ready nodes.
     pub fn new(nodes: &[&str]) -> World {
-        let world = World { store: Store::standalone(), now: 1000 * SECOND, task_count: 0 };
+        let world = World {
+            store: Store::standalone(),
+            now: UnixTime::EPOCH + 1000 * SECOND,
+            task_count: 0,
+        };
         world.create(Cluster {
             id: "cluster".into(),
             spec: Some(ClusterSpec {
@@ -68,7 +74,7 @@ impl World {
 
     pub fn edit<T: Stored>(&self, id: &str, edit: impl Fn(&mut T) + Sync) {
         let edited = self.store.transact(self.now, |tx| {
-            let mut object = tx.view().get::<T>(id).cloned().unwrap();
+            let mut object = tx.view().get::<T>(Id::new(id)).cloned().unwrap();
             edit(&mut object);
             tx.update(object)
         });
@@ -76,7 +82,7 @@ impl World {
     }
 
     pub fn remove<T: Stored>(&self, id: &str) {
-        block_on(self.store.transact(self.now, |tx| tx.remove::<T>(id))).unwrap();
+        block_on(self.store.transact(self.now, |tx| tx.remove::<T>(Id::new(id)))).unwrap();
     }
 
     pub fn add_node(&self, id: &str) {
@@ -90,7 +96,7 @@ impl World {
     }
 
     pub fn set_node_state(&self, node: &str, state: NodeState) {
-        let since = Some(from_nanos(self.now));
+        let since = Some(self.now.into());
         self.edit::<Node>(node, |n| {
             let status = n.status.as_mut().unwrap();
             status.since = since;
@@ -197,7 +203,8 @@ impl World {
     }
 
     pub fn tasks(&self, service: &str) -> Vec<Task> {
-        let mut tasks: Vec<Task> = self.store.view().tasks_by_service(service).cloned().collect();
+        let mut tasks: Vec<Task> =
+            self.store.view().tasks_by_service(Id::new(service)).cloned().collect();
         tasks.sort_by_key(|t| t.id.clone());
         tasks
     }
@@ -214,11 +221,11 @@ impl World {
     }
 
     pub fn get_service(&self, name: &str) -> Service {
-        self.store.view().get::<Service>(name).cloned().unwrap()
+        self.store.view().get::<Service>(Id::new(name)).cloned().unwrap()
     }
 
     pub fn get_node(&self, id: &str) -> Node {
-        self.store.view().get::<Node>(id).cloned().unwrap()
+        self.store.view().get::<Node>(Id::new(id)).cloned().unwrap()
     }
 
     pub fn update_state(&self, name: &str) -> UpdateState {
@@ -227,7 +234,7 @@ impl World {
 
     /// Sets a task's observed state, as the dispatcher does for an agent's report.
     pub fn report_state(&self, task: &str, state: TaskState) {
-        let now = Some(from_nanos(self.now));
+        let now = Some(self.now.into());
         self.edit::<Task>(task, |t| {
             t.status =
                 Some(TaskStatus { state: state.into(), timestamp: now, ..Default::default() });
@@ -255,7 +262,7 @@ impl World {
     pub fn run_tasks(&self) {
         let view = self.store.view();
         for task in view.all::<Task>() {
-            let node = view.get::<Node>(&task.node_id);
+            let node = view.node_of(task);
             let reachable = node.is_some_and(|n| n.status.unwrap_state() != NodeState::NodeDown);
             let assigned = (TaskState::Assigned..=TaskState::Running).contains(&task.state());
             if !reachable || !assigned {
@@ -301,12 +308,14 @@ impl World {
     }
 
     /// Advances time by `seconds`, converging at each wake-up.
-    pub fn advance_secs(&mut self, seconds: i64) {
+    pub fn advance_secs(&mut self, seconds: u32) {
         let end = self.now + seconds * SECOND;
         loop {
             let plan = self.converge();
             match plan.next_wakeup() {
-                Some(time) if time <= end => self.now = time.max(self.now + 1),
+                Some(time) if time <= end => {
+                    self.now = time.max(self.now + Duration::from_nanos(1))
+                }
                 _ => break,
             }
         }
@@ -317,7 +326,7 @@ impl World {
 
 impl Plan {
     /// Returns the earliest wake-up time.
-    pub(crate) fn next_wakeup(&self) -> Option<i64> {
+    pub(crate) fn next_wakeup(&self) -> Option<UnixTime> {
         self.wakeup_times.values().chain(self.volume_wakeup_times.values()).flatten().min().copied()
     }
 }

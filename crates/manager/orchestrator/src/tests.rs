@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures::executor::block_on;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
 use swarm_api::{
     Cluster, ContainerSpec, EndpointSpec, Network, NetworkAttachmentConfig, NetworkSpec, Node,
     NodeAvailability, NodeState, PortConfig, ReplicatedMode, RestartPolicy, Service, ServiceSpec,

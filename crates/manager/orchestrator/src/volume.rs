@@ -20,20 +20,21 @@ pub(crate) mod unmanaged;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::{Node, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
+use swarm_api::{Node, Service, Volume, VolumeCondition, VolumeOperationKind, VolumePhase};
 use swarm_raft_store::View;
 
 use super::pass::Pass;
-use super::pass::wake::WakeupTime;
+use super::pass::wake::{WakeupTime, WakeupTimes};
 
 /// Reconciles the volumes in `ids` and all volumes with an operation in progress. Adds the services whose tasks changed
 /// to `services`, and returns the wake-up time of each volume.
 pub(crate) fn reconcile_volumes(
     pass: &mut Pass<'_>,
-    mut ids: BTreeSet<String>,
-    services: &mut BTreeSet<String>,
-) -> BTreeMap<String, Option<i64>> {
+    mut ids: BTreeSet<IdBuf<Volume>>,
+    services: &mut BTreeSet<IdBuf<Service>>,
+) -> WakeupTimes<Volume> {
     let deadlines = operation::advance_all(pass);
     ids.extend(deadlines.keys().cloned());
 
@@ -53,7 +54,7 @@ pub(crate) fn reconcile_volumes(
         wakeup_times.insert(id, wakeup.earliest());
     }
 
-    services.extend(pass.tasks.values().flatten().map(|task| task.service_id.clone()));
+    services.extend(pass.tasks.values().flatten().map(|task| task.service_id().to_owned()));
     wakeup_times
 }
 
@@ -63,7 +64,7 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let options =
         format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
 
-    if volume.node_id.is_empty() {
+    if volume.node_id().is_none() {
         // A volume that exists only as the destination of a restore must not be replaced by an empty one.
         let restore =
             volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Restore)?;
@@ -78,7 +79,7 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     }
 
     let host = owner_hostname(view, volume);
-    match view.get::<Node>(&volume.node_id) {
+    match view.owner_of(volume) {
         None => Some(format!("volume {name} is on node {host}, which was removed: {options}")),
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             Some(format!("volume {name} is missing from node {host}: {options}"))
@@ -116,7 +117,7 @@ fn reports_recent_copy(node: &Node, volume: &Volume) -> bool {
 
 /// Returns the hostname of the node with the current copy, even if the node was removed.
 pub fn owner_hostname<'a>(view: &'a View, volume: &'a Volume) -> &'a str {
-    match view.get::<Node>(&volume.node_id) {
+    match view.owner_of(volume) {
         Some(node) => node.hostname(),
         None if volume.hostname.is_empty() => &volume.node_id,
         None => &volume.hostname,
@@ -124,12 +125,12 @@ pub fn owner_hostname<'a>(view: &'a View, volume: &'a Volume) -> &'a str {
 }
 
 /// Records `node_id` as the node with the current copy.
-fn set_owner(pass: &Pass<'_>, volume: &mut Volume, node_id: &str) {
-    node_id.clone_into(&mut volume.node_id);
+fn set_owner(pass: &Pass<'_>, volume: &mut Volume, node_id: &Id<Node>) {
+    volume.node_id = node_id.into();
     hostname(pass, node_id).clone_into(&mut volume.hostname);
 }
 
 /// Returns the node's hostname, or its ID if it was removed.
-pub(crate) fn hostname<'d>(pass: &'d Pass<'_>, node_id: &'d str) -> &'d str {
-    pass.node(node_id).map_or(node_id, Node::hostname)
+pub(crate) fn hostname<'d>(pass: &'d Pass<'_>, node_id: &'d Id<Node>) -> &'d str {
+    pass.node(node_id).map_or(node_id.as_str(), Node::hostname)
 }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{ScaleEvent, Service, Task, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -50,7 +50,7 @@ impl Controller for IdleScaler {
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
         let mut tracker = self.tracker.lock().await;
-        tracker.check(&self.store, &self.traffic, self.clock.now_nanos()).await?;
+        tracker.check(&self.store, &self.traffic, self.clock.now()).await?;
 
         if tracker.phases.is_empty() {
             return Ok(Next::on_change());
@@ -96,7 +96,7 @@ impl IdleTracker {
         &mut self,
         store: &Store,
         traffic: &TrafficRecords,
-        now: i64,
+        now: UnixTime,
     ) -> Result<(), StoreError> {
         let view = store.view();
         let previous = std::mem::take(&mut self.phases);
@@ -124,8 +124,8 @@ impl IdleTracker {
                     // A request that raced with the scale-down, or whose wake request was lost, is
                     // still waiting.
                     let has_waiting_request =
-                        rates.get(&service.id).is_some_and(|rate| rate.active > 0)
-                            && traffic.last_active(&service.id) > Some(since);
+                        rates.get(service.id()).is_some_and(|rate| rate.active > 0)
+                            && traffic.last_active(service.id()) > Some(since);
                     if !has_waiting_request {
                         continue;
                     }
@@ -135,7 +135,7 @@ impl IdleTracker {
                     // The commit repeats this check, because a request may arrive in between.
                     let is_still_idle = |service: &Service| {
                         service.spec_version == spec_version
-                            && is_idle(service, since, traffic.last_active(&service.id), coverage)
+                            && is_idle(service, since, traffic.last_active(service.id()), coverage)
                     };
                     if !is_still_idle(service) {
                         continue;
@@ -163,13 +163,13 @@ fn is_idle(
     coverage.until.saturating_duration_since(start) >= rule.idle_period()
 }
 
-fn sleep_event(view: &View, service: &Service, now: i64) -> ScaleEvent {
+fn sleep_event(view: &View, service: &Service, now: UnixTime) -> ScaleEvent {
     let mut tasks: Vec<&Task> = running_tasks(view, service).collect();
     tasks.sort_by_key(|task| task.slot);
     let nodes = tasks.iter().map(|task| task.node_id.clone());
     let idle = service.autoscale().map(|rule| rule.idle_period()).unwrap_or_default();
     ScaleEvent {
-        timestamp: Some(from_nanos(now)),
+        timestamp: Some(now.into()),
         from: service.replicas().unwrap_or(0),
         to: 0,
         reason: format!("no requests for {}", swarm_api::duration::format(idle)),
@@ -182,7 +182,7 @@ pub(super) fn running_tasks<'v>(
     view: &'v View,
     service: &'v Service,
 ) -> impl Iterator<Item = &'v Task> {
-    view.tasks_by_service(&service.id).filter(|task| {
+    view.tasks_by_service(service.id()).filter(|task| {
         task.state() == TaskState::Running && task.desired_state() == TaskState::Running
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::IdBuf;
 use swarm_api::{Autoscale, Service, Task};
 use swarm_rpc::TrafficRate;
 
@@ -14,9 +15,9 @@ const ONE_CPU: i64 = 1_000_000_000;
 #[derive(Default)]
 pub(super) struct Load {
     /// Nano-CPUs by task ID.
-    pub(super) cpu_by_task: BTreeMap<String, u64>,
+    pub(super) cpu_by_task: BTreeMap<IdBuf<Task>, u64>,
     /// Rates by service ID.
-    pub(super) rates: BTreeMap<String, TrafficRate>,
+    pub(super) rates: BTreeMap<IdBuf<Service>, TrafficRate>,
     /// Whether the rates include all proxies. Otherwise they are lower bounds.
     pub(super) has_all_rates: bool,
 }
@@ -44,7 +45,7 @@ pub(super) fn recommend(
 
     let current = service.replicas()?;
     if rule.requests_per_second > 0 {
-        let rate = load.rates.get(&service.id).map_or(0.0, |rate| rate.requests_per_second);
+        let rate = load.rates.get(service.id()).map_or(0.0, |rate| rate.requests_per_second);
         is_complete &= load.has_all_rates;
         candidates.push(for_requests(rule.requests_per_second, rate, current));
     }
@@ -65,7 +66,7 @@ fn for_cpu(
 ) -> Option<Recommendation> {
     let mut usage: u128 = 0;
     for task in running {
-        usage += u128::from(*load.cpu_by_task.get(&task.id)?);
+        usage += u128::from(*load.cpu_by_task.get(task.id())?);
     }
 
     // Canary tasks take over a part of the load only temporarily.
@@ -123,9 +124,9 @@ mod tests {
         let spec = Some(ServiceSpec { mode, ..ServiceSpec::default() });
         let service = Service { spec, ..Service::default() };
         let rule = Autoscale { cpu_percent: 50, requests_per_second: 100, ..Autoscale::default() };
-        let cpu = cpu_percent.map(|percent| (String::new(), percent * 10_000_000));
+        let cpu = cpu_percent.map(|percent| (IdBuf::new(""), percent * 10_000_000));
         let rate = TrafficRate { requests_per_second, ..TrafficRate::default() };
-        let rates = BTreeMap::from([(String::new(), rate)]);
+        let rates = BTreeMap::from([(IdBuf::new(""), rate)]);
         let load = Load { cpu_by_task: cpu.into_iter().collect(), rates, has_all_rates };
         let task = Task::default();
         recommend(&service, &rule, &[&task, &task], &load).unwrap().replicas

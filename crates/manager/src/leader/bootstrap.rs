@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::time::to_proto;
 use swarm_api::*;
 use swarm_ca::{JoinToken, RecoveryKey, Root};
@@ -63,12 +64,12 @@ pub async fn ensure_initialized(
     };
 
     let mut cluster = new_cluster(seed)?;
-    swarm_identity::http_authority::add_authority(&mut cluster, clock.now())
+    swarm_identity::http_authority::add_authority(&mut cluster, clock.system_time())
         .map_err(|error| ApiError::Internal(error.to_string()))?;
 
     let ingress = new_ingress_network();
     store
-        .transact(clock.now_nanos(), |tx| {
+        .transact(clock.now(), |tx| {
             if tx.view().cluster().is_some() {
                 return Ok(());
             }
@@ -153,5 +154,5 @@ fn first_node(seed: &ClusterSeed) -> Node {
         desired_role: NodeRole::Manager.into(),
         availability: seed.availability.into(),
     };
-    new_node(&seed.node_id, &seed.hostname, spec)
+    new_node(Id::new(&seed.node_id), &seed.hostname, spec)
 }

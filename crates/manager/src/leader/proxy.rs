@@ -17,7 +17,8 @@ use swarm_access::error::ApiError;
 use swarm_access::error::root_cause;
 use swarm_access::managers::peers::{ChannelClass, PeerChannels};
 use swarm_access::managers::replica_read::{ReplicaReadGate, read_kind};
-use swarm_api::NodeRole;
+use swarm_api::id::Id;
+use swarm_api::{Node, NodeRole};
 use swarm_ca::Caller;
 use swarm_raft_store::Member;
 use swarm_rpc::{ErrorReason, request_id};
@@ -196,7 +197,7 @@ async fn forward(
 /// Rewrites an `Unimplemented` response from a leader on an older release to point out the version mismatch.
 fn version_skew_error(
     authorizer: &Authorizer,
-    leader_id: &str,
+    leader_id: &Id<Node>,
     response: &Response<Body>,
 ) -> Option<Status> {
     let status = Status::from_header_map(response.headers())?;
@@ -319,6 +320,7 @@ fn decode_caller(text: &str) -> Option<Caller> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::time::UnixTime;
     use swarm_api::{
         Annotations, Cluster, ClusterSpec, EngineDescription, Node, NodeDescription, Platform,
         RemovedNode,
@@ -372,7 +374,7 @@ mod tests {
             ..NodeDescription::default()
         };
         let old = Node { id: "old".into(), description: Some(description), ..Node::default() };
-        let result = store.transact(0, |tx| {
+        let result = store.transact(UnixTime::EPOCH, |tx| {
             tx.create(old.clone())?;
             tx.create(cluster.clone())?;
             tx.create(manager.clone())?;
@@ -410,13 +412,16 @@ mod tests {
     async fn unimplemented_error_reports_older_leader_version() {
         let authorizer = authorizer().await;
         let unknown = Status::unimplemented("unknown method").into_http::<Body>();
-        let status = version_skew_error(&authorizer, "old", &unknown).unwrap();
+        let status = version_skew_error(&authorizer, Id::new("old"), &unknown).unwrap();
         assert!(status.message().contains("m2 (old) runs swarmd 0.9"), "{status}");
         assert!(
-            version_skew_error(&authorizer, "n1", &unknown).is_none(),
+            version_skew_error(&authorizer, Id::new("n1"), &unknown).is_none(),
             "error should not be attributed to the version"
         );
-        assert!(version_skew_error(&authorizer, "old", &Response::new(Body::empty())).is_none());
+        assert!(
+            version_skew_error(&authorizer, Id::new("old"), &Response::new(Body::empty()))
+                .is_none()
+        );
     }
 
     #[tokio::test]

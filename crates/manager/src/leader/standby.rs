@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_access::managers::Managers;
-use swarm_api::time::{nanos, to_std_or};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{ClusterSpec, Node, NodeAvailability, NodeRole};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -26,37 +27,36 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoleChange {
     /// Promote the worker with this node ID.
-    Promote(String),
+    Promote(IdBuf<Node>),
     /// Demote the manager with this node ID.
-    Demote(String),
+    Demote(IdBuf<Node>),
 }
 
-/// Time at which each unreachable manager went down, in nanoseconds since the epoch, by node ID.
+/// Time at which each unreachable manager went down, by node ID.
 #[derive(Debug, Default)]
-pub struct Outages(BTreeMap<String, i64>);
+pub struct Outages(BTreeMap<IdBuf<Node>, UnixTime>);
 
 impl Outages {
     /// Records which managers are currently unreachable.
-    pub fn update(&mut self, members: &[MemberState], now: i64) {
-        let unreachable: Vec<&str> = members
+    pub fn update(&mut self, members: &[MemberState], now: UnixTime) {
+        let unreachable: Vec<&Id<Node>> = members
             .iter()
             .filter(|state| state.is_voter && !state.reachable && !state.is_leader)
-            .map(|state| state.member.node_id.as_str())
+            .map(|state| &*state.member.node_id)
             .collect();
 
-        self.0.retain(|node_id, _| unreachable.contains(&node_id.as_str()));
+        self.0.retain(|node_id, _| unreachable.contains(&&**node_id));
         for node_id in unreachable {
             self.0.entry(node_id.to_owned()).or_insert(now);
         }
     }
 
     /// Returns the managers that have been unreachable for at least `threshold`, longest first.
-    fn unreachable_for(&self, now: i64, threshold: Duration) -> Vec<&str> {
-        let threshold = nanos(threshold);
+    fn unreachable_for(&self, now: UnixTime, threshold: Duration) -> Vec<&Id<Node>> {
         let mut overdue = Vec::new();
         for (node_id, &since) in &self.0 {
-            if now.saturating_sub(since) >= threshold {
-                overdue.push((since, node_id.as_str()));
+            if since + threshold <= now {
+                overdue.push((since, &**node_id));
             }
         }
 
@@ -71,7 +71,7 @@ pub fn next_role_change(
     view: &View,
     members: &[MemberState],
     outages: &Outages,
-    now: i64,
+    now: UnixTime,
 ) -> Option<RoleChange> {
     let spec = view.cluster()?.spec.as_ref()?;
     let target = usize::try_from(spec.target_manager_count).unwrap_or(usize::MAX);
@@ -84,12 +84,12 @@ pub fn next_role_change(
     let reachable =
         members.iter().filter(|state| state.is_voter && (state.reachable || state.is_leader));
     if reachable.count() < target {
-        return find_spare(view).map(|node| RoleChange::Promote(node.id.clone()));
+        return find_spare(view).map(|node| RoleChange::Promote(node.id().to_owned()));
     }
 
     let candidate = overdue
         .into_iter()
-        .find(|id| RemovalImpact::new(members, |m| m.member.node_id == **id).keeps_quorum());
+        .find(|id| RemovalImpact::new(members, |m| m.member.node_id == *id).keeps_quorum());
     candidate.map(|node_id| RoleChange::Demote(node_id.to_owned()))
 }
 
@@ -103,7 +103,7 @@ fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
         let is_converged =
             node.spec.as_ref().is_some_and(|spec| spec.desired_role() == node.role());
         let is_voter =
-            members.iter().any(|state| state.is_voter && state.member.node_id == node.id);
+            members.iter().any(|state| state.is_voter && state.member.node_id == node.id());
 
         // A promoted node that went down before joining the Raft group does not block other changes.
         let is_joining = node.role() == NodeRole::Manager && node.is_ready() && !is_voter;
@@ -144,7 +144,7 @@ impl StandbyController {
             RoleChange::Demote(node_id) => (node_id, NodeRole::Worker),
         };
         self.store
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else { return Ok(()) };
                 node.spec.get_or_insert_default().set_desired_role(role);
                 tx.update(node)
@@ -168,7 +168,7 @@ impl Controller for StandbyController {
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
         let members = self.managers.members();
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
         self.outages.lock().update(&members, now);
 
         let change = next_role_change(&self.store.view(), &members, &self.outages.lock(), now);

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controllers, Statuses};
 use swarm_dispatcher::DispatchError;
@@ -100,7 +102,7 @@ pub struct TermRunner {
     pub replica: Replica,
     pub store: Store,
     pub clock: Clock,
-    pub local_node_id: String,
+    pub local_node_id: IdBuf<Node>,
     /// Initial state for an empty store. Set only on the first manager of a new cluster.
     pub seed: Option<ClusterSeed>,
     pub leader_state: watch::Sender<LeaderState>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_api::Node;
 use swarm_api::disk_pressure::Level;
+use swarm_api::id::Id;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Member, Replica, View};
 
@@ -49,7 +50,7 @@ impl Controller for LeadershipTransfer {
 }
 
 /// Returns whether the node has enough disk space. Assumed true if it has not reported any disk status.
-fn has_disk_space(view: &View, node_id: &str) -> bool {
+fn has_disk_space(view: &View, node_id: &Id<Node>) -> bool {
     let node = view.get::<Node>(node_id);
     let disk = node.and_then(|node| node.status.as_ref()?.disk.as_ref());
     disk.is_none_or(|disk| disk.level() < Level::Critical)

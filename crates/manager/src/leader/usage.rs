@@ -20,7 +20,9 @@ impl usage_server::Usage for UsageService {
     ) -> Result<Response<GetUsageResponse>, Status> {
         let dispatcher = self.leader_state.borrow().services().map(|s| s.dispatcher.clone());
         let dispatcher = dispatcher.ok_or_else(|| Status::from(ApiError::no_leader()))?;
-        let usage = dispatcher.usage().query(request.get_ref(), self.clock.now_nanos());
-        Ok(Response::new(GetUsageResponse { traffic: dispatcher.traffic().rates(), ..usage }))
+        let usage = dispatcher.usage().query(request.get_ref(), self.clock.now());
+        let rates = dispatcher.traffic().rates();
+        let traffic = rates.into_iter().map(|(id, rate)| (id.into(), rate)).collect();
+        Ok(Response::new(GetUsageResponse { traffic, ..usage }))
     }
 }

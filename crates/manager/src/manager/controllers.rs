@@ -72,7 +72,7 @@ pub fn manager_controllers(
             replica: replica.clone(),
             clock: clock.clone(),
             dir,
-            started_at: clock.now(),
+            started_at: clock.system_time(),
         });
     }
 

@@ -35,7 +35,7 @@ impl Manager {
     /// Collects the metrics of all features. Takes time linear in the number of objects.
     pub fn feature_metrics(&self) -> Vec<Metric> {
         let is_leader = self.0.leader_state.borrow().services().is_some();
-        let scrape = Scrape { view: self.store().view(), now: self.0.clock.now_nanos(), is_leader };
+        let scrape = Scrape { view: self.store().view(), now: self.0.clock.now(), is_leader };
         self.0.features.metrics(&scrape)
     }
 

@@ -46,7 +46,7 @@ impl Controller for Monitor {
         let started = Instant::now();
         let view = self.list.store.view();
         if self.checked_version.swap(view.version(), Ordering::Relaxed) != view.version() {
-            self.list.checks.run(&view, self.list.clock.now_nanos(), Depth::Checks).await;
+            self.list.checks.run(&view, self.list.clock.now(), Depth::Checks).await;
         }
         Ok(Next::after(MIN_INTERVAL.max(started.elapsed() * IDLE_RATIO)))
     }

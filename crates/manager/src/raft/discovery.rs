@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use swarm_access::error::{PeerCallError, call_peer};
 use swarm_access::managers::address_book::AddressBook;
+use swarm_api::id::Id;
 use swarm_ca::Credentials;
 use swarm_raft_store::Member;
 use swarm_rpc::manager_discovery_client::ManagerDiscoveryClient;
@@ -97,7 +98,8 @@ impl Announcer {
         let mut hints = BTreeSet::new();
         for response in results.iter().filter_map(|result| result.response.as_ref().ok()) {
             for peer in &response.managers {
-                let is_member = members.iter().any(|member| member.node_id == peer.node_id);
+                let is_member =
+                    members.iter().any(|member| member.node_id == Id::new(&peer.node_id));
                 let is_new_addr =
                     peer.addr != self.advertise_addr && !contacted.contains(peer.addr.as_str());
                 if is_member && is_new_addr {
@@ -136,7 +138,7 @@ impl Announcer {
             announce(&self.credentials, &target_with_id, &self.advertise_addr).await?;
         }
 
-        if self.address_book.record_announcement(&response.node_id, &target.addr) {
+        if self.address_book.record_announcement(Id::new(&response.node_id), &target.addr) {
             tracing::info!(manager = response.node_id, addr = target.addr, "discovered manager");
         }
         Ok(response)

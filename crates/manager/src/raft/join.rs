@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use swarm_access::error::{PeerCallError, call_peer};
 use swarm_api::Node;
+use swarm_api::id::IdBuf;
 use swarm_raft_store::{Member, Replica, StoreError};
 use swarm_rpc::raft_membership_client::RaftMembershipClient;
 use swarm_rpc::{RaftJoinRequest, RaftJoinResponse};
@@ -67,7 +68,7 @@ pub struct Joiner {
     pub replica: Replica,
     pub announcer: Announcer,
     pub remotes: Remotes,
-    pub local_node_id: String,
+    pub local_node_id: IdBuf<Node>,
     /// Reason the replica has not joined yet; `None` once it has.
     pub join_status: watch::Sender<Option<String>>,
 }
@@ -173,7 +174,7 @@ impl Joiner {
         let mut targets = Vec::new();
         for member in group.iter().filter(|member| member.node_id != self.local_node_id) {
             let addr = self.announcer.address_book.address(member);
-            targets.push(AnnounceTarget::for_node(addr, &member.node_id));
+            targets.push(AnnounceTarget::for_node(addr, member.node_id.as_str()));
         }
 
         for addr in self.remotes.addresses() {
@@ -189,7 +190,7 @@ impl Joiner {
         let view = self.replica.store().view();
         let mut nodes: Vec<&Node> = view
             .all::<Node>()
-            .filter(|node| !group.iter().any(|member| member.node_id == node.id))
+            .filter(|node| !group.iter().any(|member| member.node_id == node.id()))
             .collect();
         nodes.sort_by_key(|node| node.is_down());
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::quorum::check_removal;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{ManagerStatus, Node, NodeRole};
 use swarm_controller::changes::{Signal, affects};
 use swarm_controller::clock::Clock;
@@ -30,16 +31,16 @@ pub struct RoleManager {
     store: Store,
     managers: Managers,
     clock: Clock,
-    local_node_id: String,
+    local_node_id: IdBuf<Node>,
 }
 
 impl RoleManager {
     /// Creates a role manager. `local_node_id` identifies this manager, the leader.
-    pub fn new(store: Store, managers: Managers, clock: Clock, local_node_id: String) -> Self {
+    pub fn new(store: Store, managers: Managers, clock: Clock, local_node_id: IdBuf<Node>) -> Self {
         Self { store, managers, clock, local_node_id }
     }
 
-    async fn demote(&self, node_id: &str) -> Result<(), JobError> {
+    async fn demote(&self, node_id: &Id<Node>) -> Result<(), JobError> {
         check_removal(&self.managers.members(), node_id, &[])?;
 
         // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
@@ -52,9 +53,9 @@ impl RoleManager {
         Ok(self.set_role(node_id, NodeRole::Worker).await?)
     }
 
-    async fn set_role(&self, node_id: &str, role: NodeRole) -> Result<(), ApiError> {
+    async fn set_role(&self, node_id: &Id<Node>, role: NodeRole) -> Result<(), ApiError> {
         self.store
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else { return Ok(()) };
 
                 // The desired role may have changed since it was read.
@@ -83,7 +84,8 @@ impl Controller for RoleManager {
         pending_role_changes(view)
     }
 
-    async fn run(&self, node_id: &str, desired_role: NodeRole) -> Result<Next, JobError> {
+    async fn run(&self, key: &str, desired_role: NodeRole) -> Result<Next, JobError> {
+        let node_id = Id::new(key);
         match desired_role {
             NodeRole::Manager => self.set_role(node_id, NodeRole::Manager).await?,
             NodeRole::Worker => self.demote(node_id).await?,
@@ -142,7 +144,7 @@ pub async fn store_manager_addresses(
     members: &[Member],
 ) -> Result<(), ApiError> {
     store
-        .transact(clock.now_nanos(), |tx| {
+        .transact(clock.now(), |tx| {
             for member in members {
                 let Some(mut node) = tx.view().get::<Node>(&member.node_id).cloned() else {
                     continue;

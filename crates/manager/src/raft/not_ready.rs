@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use swarm_api::Node;
+use swarm_api::id::{Id, IdBuf};
 use swarm_raft_store::{Replica, quorum};
 use tokio::sync::watch;
 
 /// Most recent RPC failure of each peer, by node ID. Clones share the same state.
 #[derive(Clone, Default)]
-pub struct PeerFailures(Arc<Mutex<BTreeMap<String, PeerFailure>>>);
+pub struct PeerFailures(Arc<Mutex<BTreeMap<IdBuf<Node>, PeerFailure>>>);
 
 /// A failed RPC to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,28 +23,28 @@ struct PeerFailure {
 
 impl PeerFailures {
     /// Starts tracking an RPC to the peer at `addr`.
-    pub fn start_call(&self, node_id: &str, addr: String) -> PendingCall {
+    pub fn start_call(&self, node_id: &Id<Node>, addr: String) -> PendingCall {
         PendingCall { failures: self.clone(), node_id: node_id.to_owned(), addr, completed: false }
     }
 
-    fn record_success(&self, node_id: &str) {
+    fn record_success(&self, node_id: &Id<Node>) {
         self.0.lock().remove(node_id);
     }
 
-    fn record_failure(&self, node_id: &str, addr: &str, reason: &str) {
+    fn record_failure(&self, node_id: &Id<Node>, addr: &str, reason: &str) {
         let failure = PeerFailure { addr: addr.to_owned(), reason: reason.to_owned() };
         let mut failures = self.0.lock();
         failures.insert(node_id.to_owned(), failure);
     }
 
     /// Records a timeout, unless an earlier and more specific error exists for the same address.
-    fn record_timeout(&self, node_id: &str, addr: &str) {
+    fn record_timeout(&self, node_id: &Id<Node>, addr: &str) {
         if self.get(node_id).is_none_or(|failure| failure.addr != addr) {
             self.record_failure(node_id, addr, "request timed out");
         }
     }
 
-    fn get(&self, node_id: &str) -> Option<PeerFailure> {
+    fn get(&self, node_id: &Id<Node>) -> Option<PeerFailure> {
         self.0.lock().get(node_id).cloned()
     }
 }
@@ -51,7 +52,7 @@ impl PeerFailures {
 /// An in-flight RPC to a peer. Dropping it before completion records a timeout.
 pub struct PendingCall {
     failures: PeerFailures,
-    node_id: String,
+    node_id: IdBuf<Node>,
     addr: String,
     completed: bool,
 }
@@ -154,8 +155,8 @@ mod tests {
     #[test]
     fn response_clears_peer_failure() {
         let failures = PeerFailures::default();
-        let call = || failures.start_call("m2", "a:1".into());
-        let reason = || failures.get("m2").map(|failure| failure.reason);
+        let call = || failures.start_call(Id::new("m2"), "a:1".into());
+        let reason = || failures.get(Id::new("m2")).map(|failure| failure.reason);
         drop(call());
         assert_eq!(reason().as_deref(), Some("request timed out"));
         assert_eq!(call().record_failure("refused"), "a:1");

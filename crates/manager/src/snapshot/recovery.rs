@@ -10,8 +10,9 @@ use std::io::BufReader;
 use std::path::Path;
 use std::time::SystemTime;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_ca::{CaError, Identity, RecoveryKey, new_csr};
 use swarm_raft_store::{
@@ -59,8 +60,8 @@ pub struct RecoveredState {
     pub term: u64,
     /// Highest index known to be committed. Only set when loaded from a state directory.
     pub committed_index: Option<u64>,
-    /// Snapshot creation time in Unix nanoseconds. Only set when loaded from a snapshot.
-    pub saved_at_ns: Option<i64>,
+    /// Snapshot creation time. Only set when loaded from a snapshot.
+    pub saved_at: Option<UnixTime>,
     /// Raft members before recovery.
     pub members: Vec<Member>,
     /// ID of the node that owns the state directory. Not set for snapshots.
@@ -78,9 +79,9 @@ impl RecoveredState {
             next_term: replica.term.max(replica.last_log_term) + 1,
             term: replica.last_log_term,
             committed_index: Some(replica.commit_index.min(replica.view.version())),
-            saved_at_ns: None,
+            saved_at: None,
             members: replica.members,
-            node_id: Some(replica.node_id),
+            node_id: Some(replica.node_id.into()),
             view: replica.view,
         }
         .validated()
@@ -94,7 +95,7 @@ impl RecoveredState {
             view,
             term: metadata.term,
             committed_index: None,
-            saved_at_ns: Some(metadata.saved_at_ns),
+            saved_at: Some(metadata.saved_at),
             members: metadata.members,
             node_id: None,
             // Later terms are unknown. This is safe because the new group uses a different Raft ID.
@@ -129,11 +130,12 @@ impl RecoveredState {
         self.view.cluster().map_or(0, |c| c.data_path_port)
     }
 
-    /// Returns the time of the last change in Unix nanoseconds, or 0 if unknown.
-    pub fn changed_at_ns(&self) -> i64 {
-        fn last_updated<T: Stored>(view: &View) -> i64 {
-            let times = view.all::<T>().filter_map(|o| o.meta()?.updated_at.as_ref().map(to_nanos));
-            times.max().unwrap_or(0)
+    /// Returns the time of the last change, or the epoch if unknown.
+    pub fn changed_at(&self) -> UnixTime {
+        fn last_updated<T: Stored>(view: &View) -> UnixTime {
+            let times =
+                view.all::<T>().filter_map(|o| o.meta()?.updated_at.as_ref().map(UnixTime::from));
+            times.max().unwrap_or_default()
         }
 
         let view = &self.view;
@@ -146,7 +148,7 @@ impl RecoveredState {
             last_updated::<Secret>(view),
             last_updated::<Config>(view),
         ];
-        timestamps.into_iter().max().unwrap_or(0)
+        timestamps.into_iter().max().unwrap_or(UnixTime::EPOCH)
     }
 
     /// Returns object counts keyed by the plural name of each kind.
@@ -162,13 +164,13 @@ impl RecoveredState {
     }
 
     /// Returns whether `node_id` is a cluster member that can become the new manager.
-    pub fn contains_node(&self, node_id: &str) -> bool {
+    pub fn contains_node(&self, node_id: &Id<Node>) -> bool {
         self.view.get::<Node>(node_id).is_some() && !is_removed(&self.view, node_id)
     }
 
     /// Returns the node's hostname, falling back to its ID.
-    pub fn hostname(&self, node_id: &str) -> String {
-        self.view.get::<Node>(node_id).map_or(node_id.to_owned(), |n| n.hostname().to_owned())
+    pub fn hostname(&self, node_id: &Id<Node>) -> String {
+        self.view.get::<Node>(node_id).map_or(node_id.into(), |n| n.hostname().to_owned())
     }
 }
 
@@ -193,11 +195,11 @@ pub fn restore(
     now: SystemTime,
 ) -> Result<Identity, RecoveryError> {
     let raft_id = new_raft_id();
-    let view = amend_view(&recovered.view, unix_nanos(now), |tx| {
-        if recovered.saved_at_ns.is_some() {
-            cancel_volume_operations(tx, unix_nanos(now))?;
+    let view = amend_view(&recovered.view, UnixTime::from(now), |tx| {
+        if recovered.saved_at.is_some() {
+            cancel_volume_operations(tx, UnixTime::from(now))?;
         }
-        skip_volume_generations(tx, unix_nanos(now))?;
+        skip_volume_generations(tx, UnixTime::from(now))?;
         install_sole_manager(tx, new_manager, raft_id)
     })?;
 
@@ -205,19 +207,22 @@ pub fn restore(
         view.cluster().ok_or(RecoveryError::IncompleteState("the cluster was not initialized"))?;
 
     let (key, csr) = new_csr()?;
-    let pem = sign(&view, cluster, &csr, &new_manager.node_id, NodeRole::Manager, now)?;
+    let pem = sign(&view, cluster, &csr, Id::new(&new_manager.node_id), NodeRole::Manager, now)?;
     let roots = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
     let identity = Identity::new(pem, key, roots)?;
 
-    let member =
-        Member { raft_id, node_id: new_manager.node_id.clone(), addr: new_manager.addr.clone() };
+    let member = Member {
+        raft_id,
+        node_id: IdBuf::new(&new_manager.node_id),
+        addr: new_manager.addr.clone(),
+    };
     create_group(&dir.join(RAFT_DIR), data_keys, &member, recovered.next_term, &view)?;
     Ok(identity)
 }
 
 /// Cancels the volume operations in a snapshot. They may have ended long ago, and repeating a restore would replace newer
 /// data. If one was committed, the reconciler finds its copy in the inventory of the node.
-fn cancel_volume_operations(tx: &mut Transaction, now: i64) -> Result<(), ApiError> {
+fn cancel_volume_operations(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
     let busy = tx.view().all::<Volume>().filter(|volume| volume.operation.is_some());
     let volumes: Vec<Volume> = busy.cloned().collect();
     for mut volume in volumes {
@@ -231,8 +236,8 @@ fn cancel_volume_operations(tx: &mut Transaction, now: i64) -> Result<(), ApiErr
 /// Skips the generations that may have been allocated after the state was saved. They continue from the time in
 /// microseconds, so that two recoveries from the same state do not allocate the same ones either. A copy with a skipped
 /// generation can still replace a lost copy, because it is not ahead of `last_generation`.
-fn skip_volume_generations(tx: &mut Transaction, now: i64) -> Result<(), ApiError> {
-    let micros = u64::try_from(now / 1000).unwrap_or(0);
+fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
+    let micros = u64::try_from(now.as_nanos() / 1000).unwrap_or(0);
     let volumes: Vec<Volume> = tx.view().all::<Volume>().cloned().collect();
     for mut volume in volumes {
         let last = volume.last_generation.max(volume.generation);
@@ -265,7 +270,7 @@ fn install_sole_manager(
 
     let status =
         Some(ManagerStatus { raft_id, addr: new_manager.addr.clone(), ..ManagerStatus::default() });
-    match tx.view().get::<Node>(&new_manager.node_id).cloned() {
+    match tx.view().get::<Node>(Id::new(&new_manager.node_id)).cloned() {
         Some(mut node) => {
             apply_role(&mut node, NodeRole::Manager);
             node.spec.get_or_insert_default().set_desired_role(NodeRole::Manager);
@@ -278,7 +283,7 @@ fn install_sole_manager(
                 desired_role: NodeRole::Manager.into(),
                 availability: NodeAvailability::Active.into(),
             };
-            let mut node = new_node(&new_manager.node_id, &new_manager.hostname, spec);
+            let mut node = new_node(Id::new(&new_manager.node_id), &new_manager.hostname, spec);
             node.manager_status = status;
             tx.create(node)?;
         }

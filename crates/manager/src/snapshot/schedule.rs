@@ -6,10 +6,10 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use swarm_api::time::{to_std, unix_nanos};
-use swarm_api::{AutoSnapshots, Cluster, time};
+use swarm_api::time::{UnixTime, to_std};
+use swarm_api::{AutoSnapshots, Cluster};
 use swarm_ca::RecoveryKey;
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
@@ -90,7 +90,7 @@ impl SnapshotScheduler {
             return None;
         }
 
-        let now = self.clock.now();
+        let now = self.clock.system_time();
         let newest = latest_snapshot(self.dir.clone()).await;
         if newest.as_ref().is_some_and(|n| is_unchanged_since(&self.replica.store(), n.index)) {
             return Some(POLL_INTERVAL.min(interval));
@@ -128,7 +128,7 @@ pub async fn save_to(
     let key = ManagerKeys::from_view(&view)
         .and_then(|keys| keys.recovery_key)
         .ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
-    let metadata = replica.archive_meta(&view, unix_nanos(clock.now()));
+    let metadata = replica.archive_meta(&view, clock.now());
 
     tokio::task::spawn_blocking(move || write_snapshot(&dir, &view, &metadata, &key))
         .await
@@ -171,8 +171,7 @@ fn without_upload_status(cluster: &Cluster) -> Cluster {
 }
 
 fn saved_at(file: &SnapshotFile) -> SystemTime {
-    let nanos = file.saved_at.as_ref().map_or(0, time::to_nanos);
-    UNIX_EPOCH + Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
+    file.saved_at.map_or(UnixTime::EPOCH, UnixTime::from).into()
 }
 
 /// Lists the snapshots in `dir`, newest first. Performs blocking I/O.
@@ -190,7 +189,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
         files.push(SnapshotFile {
             path: entry.path().display().to_string(),
             index,
-            saved_at: Some(time::from_nanos(seconds.saturating_mul(1_000_000_000))),
+            saved_at: Some(UnixTime::from_nanos(seconds.saturating_mul(1_000_000_000)).into()),
             size_bytes: entry.metadata()?.len(),
         });
     }
@@ -221,7 +220,8 @@ fn write_snapshot(
         .map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
     fs::create_dir_all(dir)?;
 
-    let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
+    let path =
+        dir.join(file_name(metadata.saved_at.as_nanos().div_euclid(1_000_000_000), view.version()));
     // Use a fixed temporary name so that the next attempt reuses any file left by a crash.
     let temp_path = dir.join("pending");
     swarm_disk::write_atomic_with(&temp_path, 0o600, |file| {
@@ -246,14 +246,15 @@ fn prune(dir: &Path, keep: usize) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::Id;
     use swarm_api::{Backup, BackupTarget};
     use swarm_raft_store::StoreError;
 
     use super::*;
 
     async fn update_target(store: &Store, update: impl Fn(&mut BackupTarget) + Sync) {
-        let commit = store.transact::<_, StoreError>(0, |tx| {
-            let mut cluster = tx.view().get::<Cluster>("cluster").unwrap().clone();
+        let commit = store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| {
+            let mut cluster = tx.view().get::<Cluster>(Id::new("cluster")).unwrap().clone();
             update(&mut cluster.backup_targets[0]);
             tx.update(cluster)
         });
@@ -265,7 +266,7 @@ mod tests {
         let store = Store::standalone();
         let backup_targets = vec![BackupTarget::default()];
         let cluster = Cluster { id: "cluster".into(), backup_targets, ..Cluster::default() };
-        store.transact(0, |tx| tx.create(cluster.clone())).await.unwrap();
+        store.transact(UnixTime::EPOCH, |tx| tx.create(cluster.clone())).await.unwrap();
         let version = store.view().version();
         update_target(&store, |target| target.last_snapshot = Some(Backup::default())).await;
         update_target(&store, |target| target.snapshot_error = "failed".into()).await;
@@ -280,8 +281,10 @@ mod tests {
         assert!(list(&dir.path().join("none")).unwrap().is_empty());
         let key = RecoveryKey::generate().unwrap();
         for seconds in [100, 300, 200] {
-            let metadata =
-                ArchiveMeta { saved_at_ns: seconds * 1_000_000_000, ..ArchiveMeta::default() };
+            let metadata = ArchiveMeta {
+                saved_at: UnixTime::from_nanos(seconds * 1_000_000_000),
+                ..ArchiveMeta::default()
+            };
             write_snapshot(dir.path(), &View::default(), &metadata, &key).unwrap();
         }
         fs::write(dir.path().join("mine"), "x").unwrap();
@@ -297,7 +300,8 @@ mod tests {
     #[test]
     fn policy_applies_defaults_and_zero_disables() {
         assert_eq!(interval_and_retention(None), (DEFAULT_INTERVAL, DEFAULT_RETENTION));
-        let off = AutoSnapshots { interval: Some(time::to_proto(Duration::ZERO)), keep: 3 };
+        let off =
+            AutoSnapshots { interval: Some(swarm_api::time::to_proto(Duration::ZERO)), keep: 3 };
         assert_eq!(interval_and_retention(Some(&off)), (Duration::ZERO, 3));
     }
 }

@@ -45,7 +45,7 @@ impl snapshots_server::Snapshots for SnapshotService {
         let view = self.replica.store().view();
         let key = ManagerKeys::from_view(&view).and_then(|keys| keys.recovery_key);
         let key = key.ok_or_else(|| Status::internal("the cluster has no recovery key"))?;
-        let metadata = self.replica.archive_meta(&view, self.clock.now_nanos());
+        let metadata = self.replica.archive_meta(&view, self.clock.now());
 
         let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         // Encoding a large store would block the runtime.
@@ -68,7 +68,7 @@ fn send_snapshot(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8
     let info = SnapshotInfo {
         index: view.version(),
         term: metadata.term,
-        saved_at: Some(time::from_nanos(metadata.saved_at_ns)),
+        saved_at: Some(metadata.saved_at.into()),
         size_bytes,
     };
     let final_chunk = match result {

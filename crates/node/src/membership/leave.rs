@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarm_access::error::status_cause;
+use swarm_api::id::Id;
 use swarm_api::{Config, Network, Node, NodeRole, Secret, Service};
 use swarm_manager::{Manager, RemovalImpact, View};
 use swarm_rpc::RaftLeaveRequest;
@@ -107,8 +108,9 @@ impl QuorumImpact {
         let removal = manager.removal_impact().await;
 
         let view = manager.store().view();
-        let is_demoted =
-            view.get::<Node>(node_id).is_some_and(|node| node.desired_role() == NodeRole::Worker);
+        let is_demoted = view
+            .get::<Node>(Id::new(node_id))
+            .is_some_and(|node| node.desired_role() == NodeRole::Worker);
         // If removing this node would not change the number of managers, it is not one of them yet
         // or any more.
         let is_outside_group = removal.remaining == removal.managers;

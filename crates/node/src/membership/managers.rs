@@ -1,6 +1,7 @@
 //! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the local manager.
 
 use swarm_access::managers::address_book::AddressBook;
+use swarm_api::id::{Id, IdBuf};
 use swarm_ca::{Caller, Credentials};
 use swarm_manager::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use swarm_manager::{Manager, ManagerConfig, ManagerError, ManagerMember, Mode};
@@ -137,7 +138,7 @@ impl KnownManagers {
         let Caller::Node { node_id, .. } = caller else {
             return Err(Status::permission_denied("only managers may announce an address"));
         };
-        if self.address_book.record_announcement(node_id, addr) {
+        if self.address_book.record_announcement(Id::new(node_id), addr) {
             tracing::info!(manager = node_id, addr, "manager address changed");
             self.publish_addresses().await;
         }
@@ -166,9 +167,5 @@ impl KnownManagers {
 }
 
 fn to_member(peer: &ManagerPeer) -> ManagerMember {
-    ManagerMember {
-        node_id: peer.node_id.clone(),
-        addr: peer.addr.clone(),
-        ..ManagerMember::default()
-    }
+    ManagerMember { raft_id: 0, node_id: IdBuf::new(&peer.node_id), addr: peer.addr.clone() }
 }

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
 use swarm_api::NodeRole;
+use swarm_api::id::Id;
 use swarm_ca::StoredIdentity;
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 
@@ -66,7 +67,7 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     let recovered = RecoveredState::from_dir(&state.raft_dir(), &data_keys)?;
     let node_id = identity.node_id.clone();
     ensure!(
-        recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(&node_id),
+        recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(Id::new(&node_id)),
         "the local store does not belong to node {node_id}"
     );
 
@@ -81,7 +82,7 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
 
     let manager = NewManager {
         node_id,
-        hostname: recovered.hostname(&identity.node_id),
+        hostname: recovered.hostname(Id::new(&identity.node_id)),
         addr: settings.advertise_addr.clone(),
     };
 

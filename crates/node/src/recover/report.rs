@@ -4,7 +4,8 @@ use std::fmt::Write;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
-use swarm_api::time::unix_nanos;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState};
 
 use crate::args::RecoverArgs;
@@ -23,8 +24,8 @@ pub fn format_plan(
     write_state(&mut text, recovered);
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
 
-    let node = if recovered.contains_node(&manager.node_id) {
-        let hostname = recovered.hostname(&manager.node_id);
+    let node = if recovered.contains_node(Id::new(&manager.node_id)) {
+        let hostname = recovered.hostname(Id::new(&manager.node_id));
         format!("{} ({hostname}), an existing node", manager.node_id)
     } else {
         format!("{} ({}), a new node", manager.node_id, manager.hostname)
@@ -53,14 +54,14 @@ fn write_field(text: &mut String, name: &str, value: &str) {
 }
 
 fn write_state(text: &mut String, recovered: &RecoveredState) {
-    let changed_at = format_time(recovered.changed_at_ns());
+    let changed_at = format_time(recovered.changed_at());
     let state = format!(
         "index {}, term {}, last change {changed_at}",
         recovered.last_index(),
         recovered.term
     );
     write_field(text, "State", &state);
-    if let Some(saved_at) = recovered.saved_at_ns {
+    if let Some(saved_at) = recovered.saved_at {
         write_field(text, "Saved", &format_time(saved_at));
     }
 
@@ -74,7 +75,7 @@ pub(super) fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<S
     recovered
         .members
         .iter()
-        .filter(|member| member.node_id != node_id)
+        .filter(|member| member.node_id.as_str() != node_id)
         .map(|member| format!("{} ({})", recovered.hostname(&member.node_id), member.addr))
         .collect()
 }
@@ -82,12 +83,12 @@ pub(super) fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<S
 /// Describes the data loss that can be determined from the recovered state.
 fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> String {
     // A snapshot lacks every change since it was saved.
-    if let Some(saved_at) = recovered.saved_at_ns {
-        let seconds = (unix_nanos(now).saturating_sub(saved_at) / 1_000_000_000).max(0);
+    if let Some(saved_at) = recovered.saved_at {
+        let seconds = UnixTime::from(now).saturating_duration_since(saved_at).as_secs();
         return format!(
             "all changes after {}, {} ago",
             format_time(saved_at),
-            swarm_api::duration::format(std::time::Duration::from_secs(seconds.unsigned_abs()))
+            swarm_api::duration::format(std::time::Duration::from_secs(seconds))
         );
     }
 
@@ -107,7 +108,8 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
         .members
         .iter()
         .filter(|member| {
-            member.node_id != node_id && Some(&member.node_id) != recovered.node_id.as_ref()
+            member.node_id.as_str() != node_id
+                && Some(member.node_id.as_str()) != recovered.node_id.as_deref()
         })
         .map(|member| recovered.hostname(&member.node_id))
         .collect();
@@ -143,7 +145,7 @@ pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
         .iter()
         .map(|member| {
             let hostname = recovered.hostname(&member.node_id);
-            json!({"ID": member.node_id, "Hostname": hostname, "Addr": member.addr})
+            json!({"ID": member.node_id.as_str(), "Hostname": hostname, "Addr": member.addr})
         })
         .collect();
 
@@ -152,15 +154,15 @@ pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
         "ClusterID": recovered.cluster_id(),
         "Index": recovered.last_index(),
         "Term": recovered.term,
-        "SavedAt": recovered.saved_at_ns.map(format_time),
-        "ChangedAt": format_time(recovered.changed_at_ns()),
+        "SavedAt": recovered.saved_at.map(format_time),
+        "ChangedAt": format_time(recovered.changed_at()),
         "Counts": recovered.object_counts(),
         "Managers": managers,
     })
 }
 
-fn format_time(nanos: i64) -> String {
-    match jiff::Timestamp::from_second(nanos.div_euclid(1_000_000_000)) {
+fn format_time(time: UnixTime) -> String {
+    match jiff::Timestamp::from_second(time.as_nanos().div_euclid(1_000_000_000)) {
         Ok(timestamp) => timestamp.to_string(),
         Err(_) => "an unknown time".to_owned(),
     }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, ContainerSpec, Task, TaskSpec, TaskStatus};
 use swarm_raft_store::{Store, StoreError, Transaction};
 
@@ -53,7 +55,7 @@ pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> S
                         prebuilt.take().unwrap_or_else(|| task(format!("t{n:012}"), n as u64));
                     tx.create(new)
                 };
-                store.transact(1, create).await.unwrap();
+                store.transact(UnixTime::from_nanos(1), create).await.unwrap();
                 latencies.push(started.elapsed());
             }
             latencies
@@ -87,14 +89,15 @@ pub async fn fill(store: &Store, tasks: usize, writes: usize) -> String {
                     return;
                 }
                 let id = format!("t{:012}", n % tasks);
-                let put = |tx: &mut Transaction| match tx.view().get::<Task>(&id).cloned() {
+                let put = |tx: &mut Transaction| match tx.view().get::<Task>(Id::new(&id)).cloned()
+                {
                     None => tx.create(task(id.clone(), n as u64)),
                     Some(mut task) => {
                         task.status.get_or_insert_default().message = format!("write {n}");
                         tx.update(task)
                     }
                 };
-                store.transact(1, put).await.unwrap();
+                store.transact(UnixTime::from_nanos(1), put).await.unwrap();
             }
         });
     }
@@ -106,7 +109,7 @@ fn create_tasks(store: &Store, first: u64, count: u64, runtime: &tokio::runtime:
     let create = |tx: &mut Transaction| {
         (first..first + count).try_for_each(|n| tx.create(task(format!("t{n:023}"), n)))
     };
-    runtime.block_on(store.transact::<_, StoreError>(1, create)).unwrap();
+    runtime.block_on(store.transact::<_, StoreError>(UnixTime::from_nanos(1), create)).unwrap();
 }
 
 /// Measures how many objects per second a standalone store applies, at 500 per transaction.

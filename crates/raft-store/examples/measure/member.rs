@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use swarm_api::Task;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
 
 use crate::load;
@@ -24,7 +26,8 @@ pub async fn run(args: &[String]) {
     let [id, addr, dir] = <&[String; 3]>::try_from(args).unwrap();
     let id: u64 = id.parse().unwrap();
     let started = Instant::now();
-    let config = ReplicaConfig::new(Path::new(dir), format!("m{id}"), addr.clone(), [7; 32]);
+    let config =
+        ReplicaConfig::new(Path::new(dir), Id::new(&format!("m{id}")), addr.clone(), [7; 32]);
     let replica = Replica::open(config, Arc::new(TcpTransport::default())).await.unwrap();
     let listener = tokio::net::TcpListener::bind(addr).await.unwrap();
     tokio::spawn(tcp::serve(listener, replica.clone()));
@@ -59,7 +62,7 @@ impl MemberProcess {
             "bootstrap" => format_result(self.replica.bootstrap(self.id).await),
             "prepare" => format_result(self.replica.prepare_join(self.id).await),
             "add" => {
-                let node_id = format!("m{}", args[1]);
+                let node_id = IdBuf::new(format!("m{}", args[1]));
                 let raft_id = args[1].parse().unwrap();
                 let member = Member { raft_id, node_id, addr: args[2].to_owned() };
                 format_result(self.replica.add_member(member).await)
@@ -75,7 +78,9 @@ impl MemberProcess {
             "fill" => load::fill(&store, number(1), number(2)).await,
             "write" => {
                 let new = load::task(args[1].to_owned(), 1);
-                format_result(store.transact(1, |tx| tx.create(new.clone())).await)
+                format_result(
+                    store.transact(UnixTime::from_nanos(1), |tx| tx.create(new.clone())).await,
+                )
             }
             "opened" => self.measure_startup().await,
             command => format!("error: unknown command {command}"),

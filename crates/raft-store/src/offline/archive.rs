@@ -15,6 +15,8 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{digest, hkdf, rand};
 use prost::Message;
 use swarm_api::RaftMember;
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 
 use crate::member::Member;
 use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, encode_chunks, item_count};
@@ -43,8 +45,8 @@ pub struct ArchiveMeta {
     pub index: u64,
     /// Raft term of the last included change.
     pub term: u64,
-    /// Wall-clock time of the manager that saved the archive, in nanoseconds.
-    pub saved_at_ns: i64,
+    /// Wall-clock time of the manager that saved the archive.
+    pub saved_at: UnixTime,
     /// Managers at the time the archive was saved.
     pub members: Vec<Member>,
 }
@@ -113,13 +115,13 @@ pub fn write_archive(
 
     let members = meta.members.iter().map(|m| RaftMember {
         raft_id: m.raft_id,
-        node_id: m.node_id.clone(),
+        node_id: m.node_id.to_string(),
         addr: m.addr.clone(),
     });
     let meta_frame = MetaFrame {
         index: view.version(),
         term: meta.term,
-        saved_at_ns: meta.saved_at_ns,
+        saved_at_ns: meta.saved_at.as_nanos(),
         members: members.collect(),
     };
     emit(&cipher.seal(META_FRAME, meta_frame.encode_to_vec())?)?;
@@ -163,9 +165,10 @@ pub fn read_archive(
     let MetaFrame { index, term, saved_at_ns, members } = meta_frame;
     let members = members
         .into_iter()
-        .map(|m| Member { raft_id: m.raft_id, node_id: m.node_id, addr: m.addr })
+        .map(|m| Member { raft_id: m.raft_id, node_id: IdBuf::new(m.node_id), addr: m.addr })
         .collect();
-    Ok((ArchiveMeta { index, term, saved_at_ns, members }, View(Arc::new(state))))
+    let saved_at = UnixTime::from_nanos(saved_at_ns);
+    Ok((ArchiveMeta { index, term, saved_at, members }, View(Arc::new(state))))
 }
 
 const MALFORMED: ArchiveError = ArchiveError::Corrupted("invalid content");

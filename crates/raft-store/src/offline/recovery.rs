@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use openraft::EntryPayload;
 use prost::Message;
-use swarm_api::RaftCommand;
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, RaftCommand};
 
 use crate::disk::backend;
 use crate::disk::backend::Backend;
@@ -32,7 +34,7 @@ use crate::tables::view::View;
 #[derive(Debug, Clone)]
 pub struct OfflineReplica {
     /// ID of the node that ran the replica. Empty if it never joined a group.
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Highest term observed by the replica.
     pub term: u64,
     /// Term of the last log entry.
@@ -82,7 +84,7 @@ impl OfflineReplica {
 
         let identity = metadata.identity.unwrap_or_default();
         Ok(Self {
-            node_id: identity.node_id,
+            node_id: IdBuf::new(identity.node_id),
             term: metadata.term,
             last_log_term: replay.last_log_id.map_or(0, |last| last.leader_id.term),
             commit_index: metadata.commit_index.max(replay.snapshot_index),
@@ -152,11 +154,11 @@ impl Replay {
 /// Applies one additional transaction to `view` and increments the version.
 pub fn amend_view<E: From<StoreError>>(
     view: &View,
-    now_ns: i64,
+    now: UnixTime,
     mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,
 ) -> Result<View, E> {
     let index = view.version() + 1;
-    let mut transaction = Transaction::new(view.clone(), view.clone(), index, now_ns);
+    let mut transaction = Transaction::new(view.clone(), view.clone(), index, now);
 
     mutate(&mut transaction)?;
 
@@ -212,6 +214,6 @@ fn write_group(
 
     // Create the log last, because a directory without a log is ignored.
     let backend: Arc<dyn LogBackend> = backend::open(kind, dir)?;
-    let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.clone() };
+    let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.to_string() };
     offline::initialize(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))
 }

@@ -56,7 +56,7 @@ async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fa
     if vote.leader_id.voted_for != leader.raft_id || !release_lease(consensus, vote).await? {
         return Ok(());
     }
-    tracing::info!(manager = leader.node_id, addr = leader.addr, "the leader has exited");
+    tracing::info!(manager = leader.node_id.as_str(), addr = leader.addr, "the leader has exited");
 
     let mut voters: BTreeSet<u64> = consensus.metrics().membership_config.voter_ids().collect();
     voters.remove(&leader.raft_id);

@@ -6,6 +6,8 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use swarm_api::Node;
+use swarm_api::id::Id;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::consensus::{Consensus, STOPPED_MESSAGE, is_elected};
@@ -122,13 +124,13 @@ impl Consensus {
 
     /// Removes the member on the specified node. If that is the leader, it transfers leadership and returns `NotLeader`
     /// with the successor.
-    pub(crate) async fn remove_member(&self, node_id: &str) -> Result<(), StoreError> {
+    pub(crate) async fn remove_member(&self, node_id: &Id<Node>) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.member_states();
         let targets: Vec<&MemberState> =
             members.iter().filter(|m| m.member.node_id == node_id).collect();
         if targets.is_empty() {
-            return Err(StoreError::NotFound { kind: "manager", id: node_id.to_owned() });
+            return Err(StoreError::NotFound { kind: "manager", id: node_id.into() });
         }
 
         for target in targets {
@@ -262,11 +264,17 @@ impl Consensus {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::IdBuf;
+
     use super::*;
 
     fn group(reachable: &[bool]) -> Vec<MemberState> {
         let state = |(n, reachable): (usize, &bool)| MemberState {
-            member: Member { raft_id: n as u64, node_id: format!("m{n}"), addr: String::new() },
+            member: Member {
+                raft_id: n as u64,
+                node_id: IdBuf::new(format!("m{n}")),
+                addr: String::new(),
+            },
             is_voter: true,
             reachable: *reachable,
             is_leader: n == 0,

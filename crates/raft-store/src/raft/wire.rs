@@ -13,6 +13,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use prost::Message;
 use prost::bytes::Bytes;
+use swarm_api::id::IdBuf;
 use swarm_api::{Object, RaftMember};
 
 use super::{
@@ -266,7 +267,7 @@ impl From<&Membership> for MembershipRecord {
         let configs = membership.get_joint_config().iter();
         let members = membership.nodes().map(|(id, member)| RaftMember {
             raft_id: *id,
-            node_id: member.node_id.clone(),
+            node_id: member.node_id.to_string(),
             addr: member.addr.clone(),
         });
         Self {
@@ -280,8 +281,8 @@ impl MembershipRecord {
     fn into_membership(self) -> Result<Membership, WireError> {
         let configs = self.configs.into_iter().map(|c| BTreeSet::from_iter(c.ids)).collect();
         let members = self.members.into_iter();
-        let members =
-            members.map(|m| (m.raft_id, NodeAddress { node_id: m.node_id, addr: m.addr }));
+        let members = members
+            .map(|m| (m.raft_id, NodeAddress { node_id: IdBuf::new(m.node_id), addr: m.addr }));
         let members: BTreeMap<u64, NodeAddress> = members.collect();
         Membership::new(configs, members).map_err(|_| WireError("membership"))
     }

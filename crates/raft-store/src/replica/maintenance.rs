@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -70,7 +72,7 @@ impl Replica {
 }
 
 /// Outages by node ID.
-type UnreachableMembers = BTreeMap<String, Outage>;
+type UnreachableMembers = BTreeMap<IdBuf<Node>, Outage>;
 
 struct Outage {
     since: Instant,
@@ -91,7 +93,7 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
         if reachable {
             if unreachable.remove(&member.node_id).is_some_and(|outage| outage.is_logged) {
                 tracing::info!(
-                    manager = member.node_id,
+                    manager = member.node_id.as_str(),
                     addr = member.addr,
                     "manager is reachable again"
                 );
@@ -104,7 +106,11 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
             .or_insert_with(|| Outage { since: Instant::now(), is_logged: false });
         if !outage.is_logged && outage.since.elapsed() >= consensus.timer.lease_duration() {
             outage.is_logged = true;
-            tracing::warn!(manager = member.node_id, addr = member.addr, "manager is unreachable");
+            tracing::warn!(
+                manager = member.node_id.as_str(),
+                addr = member.addr,
+                "manager is unreachable"
+            );
         }
     }
 }

@@ -40,10 +40,14 @@ fn has_member(group: &[Member], raft_id: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::IdBuf;
+
     use super::*;
 
     fn group(ids: &[u64]) -> Vec<Member> {
-        ids.iter().map(|id| Member { raft_id: *id, ..Member::default() }).collect()
+        ids.iter()
+            .map(|id| Member { raft_id: *id, node_id: IdBuf::new("m"), addr: String::new() })
+            .collect()
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use prost::Message;
+use swarm_api::Node;
+use swarm_api::id::Id;
 use tokio_stream::StreamExt;
 
 use super::{Replica, fatal_error};
@@ -41,7 +43,7 @@ impl Replica {
     /// rejected after that replica is removed from the group.
     pub async fn handle_rpc_from(
         &self,
-        from: &str,
+        from: &Id<Node>,
         rpc: RaftRpc,
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
@@ -50,7 +52,7 @@ impl Replica {
 
     async fn dispatch(
         &self,
-        from: Option<&str>,
+        from: Option<&Id<Node>>,
         rpc: RaftRpc,
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
@@ -61,7 +63,11 @@ impl Replica {
         }
     }
 
-    async fn handle_append(&self, from: Option<&str>, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+    async fn handle_append(
+        &self,
+        from: Option<&Id<Node>>,
+        body: &[u8],
+    ) -> Result<Vec<u8>, StoreError> {
         let call: WireAppendRequest = wire::decode(body, "append")?;
         let consensus = self.check_target(call.target)?;
         self.check_sender(from, call.vote)?;
@@ -84,7 +90,11 @@ impl Replica {
         Ok(WireAppendResponse::from(response).encode_to_vec())
     }
 
-    async fn handle_vote(&self, from: Option<&str>, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+    async fn handle_vote(
+        &self,
+        from: Option<&Id<Node>>,
+        body: &[u8],
+    ) -> Result<Vec<u8>, StoreError> {
         let call: WireVoteRequest = wire::decode(body, "vote")?;
         let consensus = self.check_target(call.target)?;
         self.check_sender(from, call.vote)?;
@@ -113,7 +123,7 @@ impl Replica {
 
     async fn handle_transfer(
         &self,
-        from: Option<&str>,
+        from: Option<&Id<Node>>,
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
         let call: WireTransferRequest = wire::decode(body, "transfer")?;
@@ -132,7 +142,7 @@ impl Replica {
     /// Like [`Self::handle_snapshot`], but verifies the sender as in [`Self::handle_rpc_from`].
     pub async fn handle_snapshot_from(
         &self,
-        from: &str,
+        from: &Id<Node>,
         chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
         self.receive_snapshot(Some(from), chunks).boxed().await
@@ -140,7 +150,7 @@ impl Replica {
 
     async fn receive_snapshot(
         &self,
-        from: Option<&str>,
+        from: Option<&Id<Node>>,
         mut chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
         let first = next_frame(&mut chunks).await?;
@@ -182,7 +192,11 @@ impl Replica {
 
     /// Verifies that the Raft ID in `vote` belongs to the authenticated node `from`, and rejects recently removed
     /// members. An unknown Raft ID is allowed, because the local membership may be stale.
-    fn check_sender(&self, from: Option<&str>, vote: Option<VoteRecord>) -> Result<(), StoreError> {
+    fn check_sender(
+        &self,
+        from: Option<&Id<Node>>,
+        vote: Option<VoteRecord>,
+    ) -> Result<(), StoreError> {
         let (Some(from), Some(vote)) = (from, vote) else { return Ok(()) };
         let group = self.0.group_members.borrow();
         match group.iter().find(|m| m.raft_id == vote.raft_id) {

@@ -3,6 +3,8 @@ use std::path::Path;
 use std::pin::Pin;
 
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Secret, SecretSpec};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -86,12 +88,13 @@ struct TestCluster {
 }
 
 fn member(id: u64) -> Member {
-    Member { raft_id: id, node_id: format!("m{id}"), addr: format!("m{id}:2377") }
+    Member { raft_id: id, node_id: IdBuf::new(format!("m{id}")), addr: format!("m{id}:2377") }
 }
 
 fn test_config(dir: &Path, id: u64) -> ReplicaConfig {
     let node = format!("m{id}");
-    let mut config = ReplicaConfig::new(dir.join(&node), &node, format!("{node}:2377"), KEY);
+    let mut config =
+        ReplicaConfig::new(dir.join(&node), Id::new(&node), format!("{node}:2377"), KEY);
     config.heartbeat_interval = Duration::from_millis(50);
     config.election_range = (Duration::from_millis(600), Duration::from_millis(1200));
     config.commit_timeout = Duration::from_secs(3);
@@ -120,7 +123,7 @@ impl TestCluster {
         config.snapshot_interval = self.snapshot_interval;
         config.retained_entries = 5;
         if self.default_timeouts {
-            let defaults = ReplicaConfig::new("", "", "", KEY);
+            let defaults = ReplicaConfig::new("", Id::new(""), "", KEY);
             (config.heartbeat_interval, config.election_range) =
                 (defaults.heartbeat_interval, defaults.election_range);
         }
@@ -197,7 +200,7 @@ fn secret(name: &str) -> Secret {
 }
 
 async fn write_secret(replica: &Replica, name: &str) -> Result<(), StoreError> {
-    replica.store().transact(1, |tx| tx.create(secret(name))).await
+    replica.store().transact(UnixTime::from_nanos(1), |tx| tx.create(secret(name))).await
 }
 
 fn has_secret(replica: &Replica, name: &str) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
+use swarm_api::time::UnixTime;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -190,8 +191,8 @@ impl Committer {
     /// was based on fails, or if it does not fit into the open batch.
     pub(crate) async fn transact<R, E: From<StoreError>>(
         self: &Arc<Self>,
-        now_ns: i64,
-        request_id: &str,
+        now: UnixTime,
+        request_id: Option<&str>,
         mut body: impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Result<R, E> {
         let consensus = self.consensus.get().ok_or(StoreError::NotLeader { leader: None })?;
@@ -205,7 +206,7 @@ impl Committer {
                 if !consensus.is_leader_in(term) {
                     continue;
                 }
-                self.run_transaction(&mut queue, consensus, term, now_ns, request_id, &mut body)
+                self.run_transaction(&mut queue, consensus, term, now, request_id, &mut body)
             };
 
             let (response, pending, has_writes) = match submission {
@@ -243,8 +244,8 @@ impl Committer {
         queue: &mut Queue,
         consensus: &ErasedArc<Consensus>,
         term: u64,
-        now_ns: i64,
-        request_id: &str,
+        now: UnixTime,
+        request_id: Option<&str>,
         body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Submission<R, E> {
         queue.abandon_open_batch(|open| open.term != term, retry_outcome("raft term changed"));
@@ -255,7 +256,7 @@ impl Committer {
 
         let pending = queue.pending_batch(term);
         let Some(open) = &mut queue.open else {
-            let mut batch = self.new_batch(queue, consensus, term, now_ns);
+            let mut batch = self.new_batch(queue, consensus, term, now);
             return match run_in_batch(&mut batch, request_id, body) {
                 Attempt::NoWrites(response) => Submission::NoWrites(response, pending),
                 Attempt::Added(result) => {
@@ -274,15 +275,15 @@ impl Committer {
     }
 
     /// Creates an empty batch based on the in-flight command's result, or on the current state.
-    fn new_batch(&self, queue: &Queue, consensus: &Consensus, term: u64, now_ns: i64) -> Batch {
+    fn new_batch(&self, queue: &Queue, consensus: &Consensus, term: u64, now: UnixTime) -> Batch {
         if let Some(in_flight) = queue.in_flight.as_ref().filter(|in_flight| in_flight.term == term)
         {
-            return Batch::new(View(Arc::clone(&in_flight.state)), in_flight.index + 1, now_ns);
+            return Batch::new(View(Arc::clone(&in_flight.state)), in_flight.index + 1, now);
         }
 
         let base = self.publisher.view();
         let last_index = consensus.last_log_index().max(base.version());
-        Batch::new(base, last_index + 1, now_ns)
+        Batch::new(base, last_index + 1, now)
     }
 
     /// Opens the batch to other transactions and schedules its proposal.
@@ -387,10 +388,12 @@ impl Committer {
 /// Runs one transaction in the batch. It is rolled back unless [`Attempt::Added`] is returned.
 fn run_in_batch<R, E: From<StoreError>>(
     batch: &mut Batch,
-    request_id: &str,
+    request_id: Option<&str>,
     body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
 ) -> Attempt<R, E> {
-    if let Some(version) = batch.request_version(request_id) {
+    if let Some(request_id) = request_id
+        && let Some(version) = batch.request_version(request_id)
+    {
         let request_id = request_id.to_owned();
         return Attempt::NoWrites(Err(StoreError::DuplicateRequest { request_id, version }.into()));
     }
@@ -399,7 +402,7 @@ fn run_in_batch<R, E: From<StoreError>>(
     let Some(mut transaction) = batch.begin() else { return Attempt::Full };
     let response = body(&mut transaction);
     let (result, bytes) = match (response, transaction.encoded_size()) {
-        (Ok(result), Some(bytes)) => (result, bytes + request_id.len()),
+        (Ok(result), Some(bytes)) => (result, bytes + request_id.map_or(0, str::len)),
         (response, _) => {
             batch.rollback(transaction);
             return Attempt::NoWrites(response);

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use prost::Message;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, ConfigReference, ContainerSpec, Kind, NetworkAttachmentConfig, Object,
     RaftCommand, Secret, SecretReference, SecretSpec, Service, ServiceSpec, Task, TaskSpec,
@@ -189,7 +191,7 @@ impl ModelTransaction<'_> {
 
 fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), StoreError> {
     fn put<T: Stored>(tx: &mut Transaction, mut object: T) -> Result<(), StoreError> {
-        match tx.view().get::<T>(object.id().as_str()).map(|existing| existing.meta().copied()) {
+        match tx.view().get::<T>(object.id()).map(|existing| existing.meta().copied()) {
             Some(meta) => {
                 *object.meta_mut() = meta;
                 tx.update(object)
@@ -201,18 +203,18 @@ fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), Store
         Step::CreateSecret { id, name } => tx.create(secret(id, name)),
         Step::RenameSecret { id, name, source } => {
             let existing = match source {
-                VersionSource::Current => tx.view().get::<Secret>(&format!("s{id}")),
-                VersionSource::Before => before.get(&format!("s{id}")),
+                VersionSource::Current => tx.view().get::<Secret>(Id::new(&format!("s{id}"))),
+                VersionSource::Before => before.get(Id::new(&format!("s{id}"))),
                 VersionSource::Missing => None,
             };
             let meta = existing.and_then(|s| s.meta);
             tx.update(Secret { meta, ..secret(id, name) })
         }
-        Step::RemoveSecret { id } => tx.remove::<Secret>(&format!("s{id}")),
+        Step::RemoveSecret { id } => tx.remove::<Secret>(Id::new(&format!("s{id}"))),
         Step::PutTask { id, row } => put(tx, task(id, row)),
-        Step::RemoveTask { id } => tx.remove::<Task>(&format!("t{id:02}")),
+        Step::RemoveTask { id } => tx.remove::<Task>(Id::new(&format!("t{id:02}"))),
         Step::PutService { id, row } => put(tx, service(id, row)),
-        Step::RemoveService { id } => tx.remove::<Service>(&format!("v{id}")),
+        Step::RemoveService { id } => tx.remove::<Service>(Id::new(&format!("v{id}"))),
     }
 }
 
@@ -227,7 +229,7 @@ fn stored_objects<T: Stored>(view: &View) -> Vec<(T, u64)> {
 }
 
 fn ids<'a, T: Stored>(objects: impl Iterator<Item = &'a T>) -> Vec<String> {
-    objects.map(|object| object.id().as_str().to_owned()).collect()
+    objects.map(|object| object.id().into()).collect()
 }
 
 impl Model {
@@ -265,8 +267,8 @@ impl Model {
             matching.map(|(id, _)| format!("t{id:02}")).collect()
         };
         let (service, node) = (format!("v{n}"), format!("h{n}"));
-        assert_eq!(ids(view.tasks_by_service(&service)), scan(&|row| row.0 == n));
-        assert_eq!(ids(view.tasks_by_node(&node)), scan(&|row| row.1 == n));
+        assert_eq!(ids(view.tasks_by_service(Id::new(&service))), scan(&|row| row.0 == n));
+        assert_eq!(ids(view.tasks_by_node(Id::new(&node))), scan(&|row| row.1 == n));
         let desired = view.tasks_by_desired_state(DESIRED_STATES[usize::from(n)]);
         assert_eq!(ids(desired), scan(&|row| row.3 == n));
         let is_stopping = |row: &TaskRow| DESIRED_STATES[usize::from(row.3)] >= TaskState::Shutdown;
@@ -280,9 +282,9 @@ impl Model {
             matching.map(|(id, _)| format!("v{id}")).collect()
         };
         let id = format!("r{n}");
-        assert_eq!(ids(view.services_using_secret(&id)), scan(&|row| row.0));
-        assert_eq!(ids(view.services_using_config(&id)), scan(&|row| row.1));
-        assert_eq!(ids(view.services_using_network(&id)), scan(&|row| row.2));
+        assert_eq!(ids(view.services_using_secret(Id::new(&id))), scan(&|row| row.0));
+        assert_eq!(ids(view.services_using_config(Id::new(&id))), scan(&|row| row.1));
+        assert_eq!(ids(view.services_using_network(Id::new(&id))), scan(&|row| row.2));
     }
 }
 
@@ -333,7 +335,7 @@ impl Harness {
     fn run_command(&mut self, transactions: &[Vec<Step>]) {
         let base = self.publisher.view();
         let index = base.version() + 1;
-        let now = i64::try_from(index).unwrap();
+        let now = UnixTime::from_nanos(i64::try_from(index).unwrap());
         let mut batch = Batch::new(base.clone(), index, now);
         let before = self.model.clone();
         let mut requests = Vec::new();
@@ -347,7 +349,7 @@ impl Harness {
             match tx.encoded_size().filter(|_| result.is_ok()) {
                 Some(bytes) => {
                     let request = format!("r{index}-{n}");
-                    batch.commit(tx, bytes, &request);
+                    batch.commit(tx, bytes, Some(&request));
                     requests.push(request);
                     self.model = model_tx.current;
                 }

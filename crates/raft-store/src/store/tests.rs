@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, ContainerSpec, Kind, Network, NetworkAttachmentConfig, NetworkSpec, Node,
     NodeDescription, NodeState, NodeStatus, Secret, SecretReference, SecretSpec, Service,
@@ -18,7 +20,7 @@ fn secret(id: &str, name: &str) -> Secret {
 }
 
 async fn create(store: &Store, object: impl Stored) -> Result<(), StoreError> {
-    store.transact(7, |tx| tx.create(object.clone())).await
+    store.transact(UnixTime::from_nanos(7), |tx| tx.create(object.clone())).await
 }
 
 #[tokio::test]
@@ -26,9 +28,9 @@ async fn write_sets_version_and_timestamps() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
     let view = store.view();
-    let stored = view.get::<Secret>("s1").unwrap();
+    let stored = view.get::<Secret>(Id::new("s1")).unwrap();
     assert_eq!(stored.version(), 1);
-    assert_eq!(swarm_api::time::to_nanos(&stored.meta.unwrap().created_at.unwrap()), 7);
+    assert_eq!(UnixTime::from(&stored.meta.unwrap().created_at.unwrap()), UnixTime::from_nanos(7));
     assert_eq!(view.by_name::<Secret>("db").unwrap().id, "s1");
     assert_eq!(view.count::<Secret>(), 1);
 }
@@ -46,8 +48,8 @@ async fn names_are_unique_per_kind_and_reusable() {
     create(&store, Network { id: "n1".into(), spec: Some(spec), ..Network::default() })
         .await
         .unwrap();
-    let swap = store.transact(8, |tx| {
-        tx.remove::<Secret>("s1")?;
+    let swap = store.transact(UnixTime::from_nanos(8), |tx| {
+        tx.remove::<Secret>(Id::new("s1"))?;
         tx.create(secret("s2", "db"))
     });
     swap.await.unwrap();
@@ -58,25 +60,26 @@ async fn names_are_unique_per_kind_and_reusable() {
 async fn rejects_update_with_stale_version() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
-    let old = store.view().get::<Secret>("s1").unwrap().clone();
-    store.transact(8, |tx| tx.update(old.clone())).await.unwrap();
-    let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
+    let old = store.view().get::<Secret>(Id::new("s1")).unwrap().clone();
+    store.transact(UnixTime::from_nanos(8), |tx| tx.update(old.clone())).await.unwrap();
+    let error =
+        store.transact(UnixTime::from_nanos(9), |tx| tx.update(old.clone())).await.unwrap_err();
     assert!(matches!(error, StoreError::OutOfSequence { expected: 1, actual: 2, .. }), "{error}");
-    let meta = store.view().get::<Secret>("s1").unwrap().meta.unwrap();
-    assert_eq!(swarm_api::time::to_nanos(&meta.created_at.unwrap()), 7);
-    assert_eq!(swarm_api::time::to_nanos(&meta.updated_at.unwrap()), 8);
+    let meta = store.view().get::<Secret>(Id::new("s1")).unwrap().meta.unwrap();
+    assert_eq!(UnixTime::from(&meta.created_at.unwrap()), UnixTime::from_nanos(7));
+    assert_eq!(UnixTime::from(&meta.updated_at.unwrap()), UnixTime::from_nanos(8));
 }
 
 #[tokio::test]
 async fn failed_transaction_is_rolled_back() {
     let store = Store::standalone();
-    let result = store.transact(1, |tx| {
+    let result = store.transact(UnixTime::from_nanos(1), |tx| {
         tx.create(secret("s1", "a"))?;
         tx.create(secret("s2", "a"))
     });
     result.await.unwrap_err();
     assert_eq!(store.view().version(), 0);
-    store.transact(1, |_| Ok::<_, StoreError>(())).await.unwrap();
+    store.transact(UnixTime::from_nanos(1), |_| Ok::<_, StoreError>(())).await.unwrap();
     assert_eq!(store.view().version(), 0);
 }
 
@@ -85,14 +88,14 @@ async fn transaction_reads_and_coalesces_its_writes() {
     let store = Store::standalone();
     create(&store, secret("s0", "zero")).await.unwrap();
     let mut subscription = store.subscribe();
-    let work = store.transact(1, |tx| {
+    let work = store.transact(UnixTime::from_nanos(1), |tx| {
         tx.create(secret("s1", "a"))?;
-        let mut object = tx.view().get::<Secret>("s1").unwrap().clone();
+        let mut object = tx.view().get::<Secret>(Id::new("s1")).unwrap().clone();
         object.spec.as_mut().unwrap().data = b"y".to_vec();
         tx.update(object)?;
         tx.create(secret("gone", "b"))?;
-        tx.remove::<Secret>("gone")?;
-        tx.remove::<Secret>("s0")?;
+        tx.remove::<Secret>(Id::new("gone"))?;
+        tx.remove::<Secret>(Id::new("s0"))?;
         tx.create(secret("s0", "nought"))
     });
     work.await.unwrap();
@@ -110,11 +113,11 @@ async fn changes_since_returns_diff_between_views() {
         create(&store, secret(id, name)).await.unwrap();
     }
     let before = store.view();
-    let changed = store.transact(8, |tx| {
-        let mut other = tx.view().get::<Secret>("s2").cloned().unwrap_or_default();
+    let changed = store.transact(UnixTime::from_nanos(8), |tx| {
+        let mut other = tx.view().get::<Secret>(Id::new("s2")).cloned().unwrap_or_default();
         other.spec.get_or_insert_default().data = b"y".to_vec();
         tx.update(other)?;
-        tx.remove::<Secret>("s1")?;
+        tx.remove::<Secret>(Id::new("s1"))?;
         tx.create(secret("s4", "d"))
     });
     changed.await.unwrap();
@@ -139,8 +142,11 @@ async fn forked_store_does_not_affect_original() {
 async fn request_id_is_applied_once() {
     let store = Store::standalone();
     let create_secret = |tx: &mut Transaction| tx.create(secret("s1", "a"));
-    store.transact_idempotent(1, "r1", create_secret).await.unwrap();
-    let error = store.transact_idempotent(1, "r1", create_secret).await.unwrap_err();
+    store.transact_idempotent(UnixTime::from_nanos(1), Some("r1"), create_secret).await.unwrap();
+    let error = store
+        .transact_idempotent(UnixTime::from_nanos(1), Some("r1"), create_secret)
+        .await
+        .unwrap_err();
     assert_eq!(error, StoreError::DuplicateRequest { request_id: "r1".into(), version: 1 });
 }
 
@@ -154,20 +160,20 @@ async fn task_indexes_track_service_and_node() {
         ..Task::default()
     };
     create(&store, task("")).await.unwrap();
-    assert_eq!(store.view().tasks_by_node("").count(), 1);
-    let assign = store.transact(1, |tx| {
-        let mut task = tx.view().get::<Task>("t1").unwrap().clone();
+    assert_eq!(store.view().unassigned_tasks().count(), 1);
+    let assign = store.transact(UnixTime::from_nanos(1), |tx| {
+        let mut task = tx.view().get::<Task>(Id::new("t1")).unwrap().clone();
         task.node_id = "n1".into();
         tx.update(task)
     });
     assign.await.unwrap();
     let view = store.view();
-    assert_eq!(view.tasks_by_node("").count(), 0);
-    assert_eq!(view.tasks_by_node("n1").count(), 1);
-    assert_eq!(view.tasks_by_service("svc").next().unwrap().version(), 2);
-    store.transact(1, |tx| tx.remove::<Task>("t1")).await.unwrap();
-    assert_eq!(store.view().tasks_by_service("svc").count(), 0);
-    assert_eq!(view.tasks_by_service("svc").count(), 1, "old view should be unchanged");
+    assert_eq!(view.unassigned_tasks().count(), 0);
+    assert_eq!(view.tasks_by_node(Id::new("n1")).count(), 1);
+    assert_eq!(view.tasks_by_service(Id::new("svc")).next().unwrap().version(), 2);
+    store.transact(UnixTime::from_nanos(1), |tx| tx.remove::<Task>(Id::new("t1"))).await.unwrap();
+    assert_eq!(store.view().tasks_by_service(Id::new("svc")).count(), 0);
+    assert_eq!(view.tasks_by_service(Id::new("svc")).count(), 1, "old view should be unchanged");
 }
 
 #[tokio::test]
@@ -191,20 +197,25 @@ async fn pending_delete_hides_object_and_frees_name() {
         Network { id: id.into(), spec, pending_delete, ..Network::default() }
     };
     create(&store, network("old", false)).await.unwrap();
-    let mark = store.transact(1, |tx| {
-        let stored = tx.view().get::<Network>("old").unwrap().clone();
+    let mark = store.transact(UnixTime::from_nanos(1), |tx| {
+        let stored = tx.view().get::<Network>(Id::new("old")).unwrap().clone();
         tx.update(Network { pending_delete: true, ..stored })
     });
     mark.await.unwrap();
     create(&store, network("new", false)).await.unwrap();
     let view = store.view();
     assert_eq!(view.by_name::<Network>("net").unwrap().id, "new");
-    assert!(view.get::<Network>("old").is_none() && view.resolve::<Network>("old").is_err());
+    assert!(
+        view.get::<Network>(Id::new("old")).is_none() && view.resolve::<Network>("old").is_err()
+    );
     assert_eq!(view.all::<Network>().count(), 1);
-    assert_eq!(view.get_including_deleted::<Network>("old").unwrap().spec_name(), "net");
+    assert_eq!(view.get_including_deleted::<Network>(Id::new("old")).unwrap().spec_name(), "net");
     assert_eq!(view.pending_delete::<Network>().count(), 1);
-    store.transact(1, |tx| tx.remove::<Network>("old")).await.unwrap();
-    assert!(store.view().get_including_deleted::<Network>("old").is_none());
+    store
+        .transact(UnixTime::from_nanos(1), |tx| tx.remove::<Network>(Id::new("old")))
+        .await
+        .unwrap();
+    assert!(store.view().get_including_deleted::<Network>(Id::new("old")).is_none());
     assert_eq!(store.view().by_name::<Network>("net").unwrap().id, "new");
 }
 
@@ -314,10 +325,11 @@ async fn lagging_subscriber_catches_up_with_diff() {
         create(&store, task(id)).await.unwrap();
     }
     let mut subscription = store.subscribe();
-    let changed = Task { slot: 7, ..store.view().get::<Task>("changed").cloned().unwrap() };
-    store.transact(1, |tx| tx.update(changed.clone())).await.unwrap();
+    let changed =
+        Task { slot: 7, ..store.view().get::<Task>(Id::new("changed")).cloned().unwrap() };
+    store.transact(UnixTime::from_nanos(1), |tx| tx.update(changed.clone())).await.unwrap();
     assert_eq!(subscription.next().await.unwrap().changes.len(), 1);
-    store.transact(1, |tx| tx.remove::<Task>("gone")).await.unwrap();
+    store.transact(UnixTime::from_nanos(1), |tx| tx.remove::<Task>(Id::new("gone"))).await.unwrap();
     for n in 0..5000 {
         create(&store, task(&format!("new{n}"))).await.unwrap();
     }
@@ -353,7 +365,7 @@ async fn indexes_tasks_by_desired_state() {
     let ids = |tasks: Vec<&Task>| tasks.iter().map(|t| t.id.clone()).collect::<Vec<_>>();
     let running = ids(view.tasks_by_desired_state(TaskState::Running).collect());
     assert_eq!(running, ["new", "two"]);
-    store.transact(1, |tx| tx.remove::<Task>("new")).await.unwrap();
+    store.transact(UnixTime::from_nanos(1), |tx| tx.remove::<Task>(Id::new("new"))).await.unwrap();
     assert_eq!(ids(store.view().tasks_by_desired_state(TaskState::Running).collect()), ["two"]);
 }
 
@@ -374,29 +386,29 @@ async fn indexes_services_by_references() {
     };
     let service = Service { id: "svc".into(), spec: spec_with(&["a", "b"]), ..Service::default() };
     create(&store, service).await.unwrap();
-    assert_eq!(store.view().services_using_secret("a").count(), 1);
-    assert_eq!(store.view().services_using_network("net").count(), 1);
-    let change = store.transact(2, |tx| {
-        let mut service = tx.view().get::<Service>("svc").unwrap().clone();
+    assert_eq!(store.view().services_using_secret(Id::new("a")).count(), 1);
+    assert_eq!(store.view().services_using_network(Id::new("net")).count(), 1);
+    let change = store.transact(UnixTime::from_nanos(2), |tx| {
+        let mut service = tx.view().get::<Service>(Id::new("svc")).unwrap().clone();
         service.spec = spec_with(&["b", "c"]);
         tx.update(service)
     });
     change.await.unwrap();
-    let count_services = |id: &str| store.view().services_using_secret(id).count();
+    let count_services = |id: &str| store.view().services_using_secret(Id::new(id)).count();
     assert_eq!((count_services("a"), count_services("b"), count_services("c")), (0, 1, 1));
-    assert_eq!(store.view().services_using_config("a").count(), 0);
+    assert_eq!(store.view().services_using_config(Id::new("a")).count(), 0);
 }
 
 #[tokio::test]
 async fn selector_matches_objects_before_and_after_change() {
     let store = Store::standalone();
     let kind = Some(Kind::Task);
-    let on_n1 = Selector { kind, node_id: "n1".into(), ..Selector::default() };
+    let on_n1 = Selector { kind, node_id: Some(IdBuf::new("n1")), ..Selector::default() };
     let mut subscription = store.subscribe().with_selectors(vec![on_n1]);
     create(&store, secret("s1", "a")).await.unwrap();
     let task =
         |id: &str, node: &str| Task { id: id.into(), node_id: node.into(), ..Task::default() };
-    let both = store.transact(1, |tx| {
+    let both = store.transact(UnixTime::from_nanos(1), |tx| {
         tx.create(task("t2", "n2"))?;
         tx.create(task("t1", "n1"))
     });
@@ -404,8 +416,8 @@ async fn selector_matches_objects_before_and_after_change() {
     let commit = subscription.next().await.unwrap();
     assert_eq!((commit.version, commit.changes.len()), (2, 1));
     assert_eq!(commit.changes[0].object::<Task>().unwrap().id, "t1");
-    let reassign = store.transact(2, |tx| {
-        let mut task = tx.view().get::<Task>("t1").unwrap().clone();
+    let reassign = store.transact(UnixTime::from_nanos(2), |tx| {
+        let mut task = tx.view().get::<Task>(Id::new("t1")).unwrap().clone();
         task.node_id = "n2".into();
         tx.update(task)
     });
@@ -414,7 +426,7 @@ async fn selector_matches_objects_before_and_after_change() {
         subscription.next().await.unwrap().changes[0].object::<Task>().unwrap().node_id,
         "n2"
     );
-    store.transact(3, |tx| tx.remove::<Task>("t1")).await.unwrap();
+    store.transact(UnixTime::from_nanos(3), |tx| tx.remove::<Task>(Id::new("t1"))).await.unwrap();
     create(&store, task("t3", "n1")).await.unwrap();
     assert_eq!(subscription.next().await.unwrap().version, 5);
     assert_eq!(subscription.version(), 5);
@@ -436,14 +448,18 @@ async fn selector_matches_objects_before_and_after_change() {
 async fn conflict_error_includes_object_and_versions() {
     let store = Store::standalone();
     create(&store, secret("s1", "db")).await.unwrap();
-    let old = store.view().get::<Secret>("s1").unwrap().clone();
-    store.transact(8, |tx| tx.update(old.clone())).await.unwrap();
-    let error = store.transact(9, |tx| tx.update(old.clone())).await.unwrap_err();
+    let old = store.view().get::<Secret>(Id::new("s1")).unwrap().clone();
+    store.transact(UnixTime::from_nanos(8), |tx| tx.update(old.clone())).await.unwrap();
+    let error =
+        store.transact(UnixTime::from_nanos(9), |tx| tx.update(old.clone())).await.unwrap_err();
     let expected = "secret s1: update out of sequence: based on version 1, current version is 2";
     assert_eq!(error.to_string(), expected);
     let mut without_meta = old.clone();
     without_meta.meta = None;
-    let error = store.transact(9, |tx| tx.update(without_meta.clone())).await.unwrap_err();
+    let error = store
+        .transact(UnixTime::from_nanos(9), |tx| tx.update(without_meta.clone()))
+        .await
+        .unwrap_err();
     assert!(error.to_string().ends_with("based on version 0, current version is 2"), "{error}");
 }
 
@@ -455,7 +471,10 @@ async fn task_changes_do_not_evict_commits_from_a_subscription_without_tasks() {
         (store.subscribe().with_selectors(vec![selector]), store.subscribe());
     create(&store, secret("s1", "db")).await.unwrap();
     let task = |number: u32| Task { id: format!("t{number}"), ..Task::default() };
-    store.transact(8, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+    store
+        .transact(UnixTime::from_nanos(8), |tx| (0..5000).try_for_each(|n| tx.create(task(n))))
+        .await
+        .unwrap();
     assert_eq!(all.try_next().err(), Some(Lagged));
     assert_eq!(secrets.try_next().unwrap().unwrap().version, 1);
     create(&store, task(5000)).await.unwrap();
@@ -473,6 +492,9 @@ async fn few_changes_to_other_objects_outlast_the_task_changes() {
     }
     assert_eq!(secrets.try_next().unwrap().unwrap().version, 1);
     let task = |number: u32| Task { id: format!("t{number}"), ..Task::default() };
-    store.transact(8, |tx| (0..5000).try_for_each(|n| tx.create(task(n)))).await.unwrap();
+    store
+        .transact(UnixTime::from_nanos(8), |tx| (0..5000).try_for_each(|n| tx.create(task(n))))
+        .await
+        .unwrap();
     assert_eq!(secrets.try_next().err(), Some(Lagged));
 }

@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use rustc_hash::FxHashSet;
 use swarm_api::store_action::Action as Act;
-use swarm_api::{Kind, Meta, Object, RaftCommand, StoreAction, Version, time};
+use swarm_api::time::UnixTime;
+use swarm_api::{Kind, Meta, Object, RaftCommand, StoreAction, Version};
 
-use super::id;
-use super::id::Id;
+use super::key;
+use super::key::Key;
 use super::object;
 use super::state::State;
 use crate::error::StoreError;
@@ -84,7 +85,7 @@ pub(crate) fn apply(
     let mut steps = Vec::with_capacity(command.actions.len());
     for action in command.actions {
         let (kind, id, step) = validate_action(base, action)?;
-        if !seen.insert((kind as i32, Id::from(&*id))) {
+        if !seen.insert((kind as i32, Key::from(&*id))) {
             let reason = "written twice in one transaction".to_owned();
             return Err(StoreError::Invalid { kind: object::kind_name(kind), reason });
         }
@@ -110,7 +111,12 @@ pub(crate) fn apply(
 
     let mut changes = Vec::with_capacity(steps.len());
     for step in steps {
-        changes.push(apply_action(&mut state, step, index, command.proposed_at_ns)?);
+        changes.push(apply_action(
+            &mut state,
+            step,
+            index,
+            UnixTime::from_nanos(command.proposed_at_ns),
+        )?);
     }
     for request_id in &command.request_ids {
         state.record_request(request_id, index);
@@ -162,7 +168,7 @@ fn apply_action(
     state: &mut State,
     step: ValidatedAction,
     index: u64,
-    now_ns: i64,
+    now: UnixTime,
 ) -> Result<Change, StoreError> {
     let (mut object, old) = match step {
         ValidatedAction::Remove { old } => {
@@ -182,7 +188,7 @@ fn apply_action(
         });
     }
 
-    let now = time::from_nanos(now_ns);
+    let now = now.into();
     let (created_at, created_index) = match &old {
         Some(old) => object::meta(old).map_or((None, 0), |m| (m.created_at, m.created_index)),
         None => (Some(now), index),
@@ -205,7 +211,7 @@ pub(crate) fn validated_key(object: &Object) -> Result<(Kind, String), StoreErro
         return Err(unsupported_error());
     }
 
-    id::validate(object::kind_name(kind), id)?;
+    key::validate(object::kind_name(kind), id)?;
     Ok((kind, id.to_owned()))
 }
 

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use prost::bytes::Bytes;
 use rustc_hash::FxHashMap;
 use swarm_api::Kind;
+use swarm_api::time::UnixTime;
 
 use super::apply::AppliedCommand;
 use super::command;
-use super::id::Id;
+use super::key::Key;
 use super::state::State;
 use crate::error::StoreError;
 use crate::tables::change::{Action, Change};
@@ -31,11 +32,11 @@ pub(crate) struct Batch {
     working_view: Option<View>,
     index: u64,
     /// Wall-clock time of the first transaction, used for the whole batch.
-    now_ns: i64,
+    now: UnixTime,
     /// The written objects, in order of first write.
     writes: Vec<UndoRecord>,
     /// Position of each object in `writes`. Empty until there is a second transaction.
-    positions: FxHashMap<(Kind, Id), usize>,
+    positions: FxHashMap<(Kind, Key), usize>,
     encoded_bytes: usize,
     transaction_count: usize,
     request_ids: Vec<String>,
@@ -46,17 +47,17 @@ pub(crate) struct FinishedBatch {
     pub(crate) base: Arc<State>,
     pub(crate) applied: AppliedCommand,
     index: u64,
-    now_ns: i64,
+    now: UnixTime,
     request_ids: Vec<String>,
 }
 
 impl Batch {
-    pub(crate) fn new(base: View, index: u64, now_ns: i64) -> Self {
+    pub(crate) fn new(base: View, index: u64, now: UnixTime) -> Self {
         Self {
             working_view: Some(base.clone()),
             base,
             index,
-            now_ns,
+            now,
             writes: Vec::new(),
             positions: FxHashMap::default(),
             encoded_bytes: COMMAND_OVERHEAD,
@@ -89,7 +90,7 @@ impl Batch {
     /// written in the batch already have their final version, so updates based on older versions are rejected.
     pub(crate) fn begin(&mut self) -> Option<Transaction> {
         let working = self.working_view.take()?;
-        Some(Transaction::new(self.base.clone(), working, self.index, self.now_ns))
+        Some(Transaction::new(self.base.clone(), working, self.index, self.now))
     }
 
     /// Discards a transaction's writes.
@@ -98,13 +99,18 @@ impl Batch {
     }
 
     /// Adds a transaction's writes to the batch. `bytes` is their encoded size.
-    pub(crate) fn commit(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
-        self.encoded_bytes += bytes + request_id.len();
+    pub(crate) fn commit(
+        &mut self,
+        transaction: Transaction,
+        bytes: usize,
+        request_id: Option<&str>,
+    ) {
+        self.encoded_bytes += bytes + request_id.map_or(0, str::len);
         self.transaction_count += 1;
 
         let (mut working, touched) = transaction.into_parts();
         self.add_writes(touched);
-        if !request_id.is_empty() {
+        if let Some(request_id) = request_id {
             self.request_ids.push(request_id.to_owned());
             Arc::make_mut(&mut working.0).record_request(request_id, self.index);
         }
@@ -146,7 +152,7 @@ impl Batch {
             base: self.base.0,
             applied: AppliedCommand { state, changes },
             index: self.index,
-            now_ns: self.now_ns,
+            now: self.now,
             request_ids: self.request_ids,
         })
     }
@@ -170,7 +176,7 @@ impl FinishedBatch {
 
     /// Encodes the command for replication.
     pub(crate) fn encode_command(&self) -> Bytes {
-        command::encode(&self.applied.changes, &self.request_ids, self.index, self.now_ns)
+        command::encode(&self.applied.changes, &self.request_ids, self.index, self.now)
     }
 }
 

@@ -4,6 +4,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use swarm_api::store_action::{Action as Act, Remove};
+use swarm_api::time::UnixTime;
 use swarm_api::{Object, RaftCommand, StoreAction};
 
 use super::object;
@@ -20,7 +21,7 @@ pub(crate) fn encode(
     changes: &[Change],
     request_ids: &[String],
     index: u64,
-    proposed_at_ns: i64,
+    proposed_at: UnixTime,
 ) -> Bytes {
     let mut out = Vec::new();
     for change in changes {
@@ -35,6 +36,7 @@ pub(crate) fn encode(
 
     // Concatenated protobuf messages are merged on decoding.
     let request_ids = request_ids.to_vec();
+    let proposed_at_ns = proposed_at.as_nanos();
     let trailer = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
     out.extend_from_slice(&trailer.encode_to_vec());
 

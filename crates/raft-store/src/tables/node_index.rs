@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::id::Id;
+use super::key::Key;
 
 /// Maximum number of additions in front of a node's tree.
 const MAX_ADDITIONS: usize = 32;
@@ -15,13 +15,13 @@ const MAX_ADDITIONS: usize = 32;
 /// The tasks of one node.
 #[derive(Clone)]
 enum Tasks {
-    Tree(OrdSet<Id>),
-    Added { id: Id, additions: usize, rest: Arc<Tasks> },
+    Tree(OrdSet<Key>),
+    Added { id: Key, additions: usize, rest: Arc<Tasks> },
 }
 
 impl Tasks {
     /// Returns the additions in ascending order, and the tree.
-    fn split(&self) -> (Vec<&Id>, &OrdSet<Id>) {
+    fn split(&self) -> (Vec<&Key>, &OrdSet<Key>) {
         let mut added = Vec::new();
         let mut tasks = self;
         loop {
@@ -46,7 +46,7 @@ impl Tasks {
     }
 
     /// Moves the additions to the tree and applies `edit` to it.
-    fn edit_tree<R>(tasks: &mut Arc<Self>, edit: impl FnOnce(&mut OrdSet<Id>) -> R) -> R {
+    fn edit_tree<R>(tasks: &mut Arc<Self>, edit: impl FnOnce(&mut OrdSet<Key>) -> R) -> R {
         if let Some(Self::Tree(tree)) = Arc::get_mut(tasks) {
             return edit(tree);
         }
@@ -62,11 +62,11 @@ impl Tasks {
 
 /// Index from node IDs to task IDs. Clones share unmodified data.
 #[derive(Clone, Default)]
-pub(crate) struct NodeIndex(OrdMap<Id, Arc<Tasks>>);
+pub(crate) struct NodeIndex(OrdMap<Key, Arc<Tasks>>);
 
 impl NodeIndex {
     /// Moves a task from the `old` node to the `new` node.
-    pub(crate) fn update(&mut self, task: Id, old: Option<Id>, new: Option<Id>) {
+    pub(crate) fn update(&mut self, task: Key, old: Option<Key>, new: Option<Key>) {
         if old == new {
             return;
         }
@@ -78,7 +78,7 @@ impl NodeIndex {
         }
     }
 
-    fn insert(&mut self, node: Id, id: Id) {
+    fn insert(&mut self, node: Key, id: Key) {
         let Some(tasks) = self.0.get_mut(&node) else {
             self.0.insert(node, Arc::new(Tasks::Tree(OrdSet::unit(id))));
             return;
@@ -92,7 +92,7 @@ impl NodeIndex {
         }
     }
 
-    fn remove(&mut self, node: Id, id: Id) {
+    fn remove(&mut self, node: Key, id: Key) {
         let Some(tasks) = self.0.get_mut(&node) else { return };
         let is_empty = Tasks::edit_tree(tasks, |tree| {
             tree.remove(&id);
@@ -104,7 +104,7 @@ impl NodeIndex {
     }
 
     /// Returns the IDs of the node's tasks in order.
-    pub(crate) fn get(&self, node: Id) -> impl Iterator<Item = &Id> {
+    pub(crate) fn get(&self, node: Key) -> impl Iterator<Item = &Key> {
         let (added, tree) = self.0.get(&node).map(|tasks| tasks.split()).unzip();
         let mut added = added.into_iter().flatten().peekable();
         let mut tree = tree.into_iter().flatten().peekable();
@@ -125,11 +125,11 @@ mod tests {
 
     #[test]
     fn every_version_lists_its_tasks_in_order() {
-        let (node, mut index, mut model) = (Id::from("n"), NodeIndex::default(), BTreeSet::new());
+        let (node, mut index, mut model) = (Key::from("n"), NodeIndex::default(), BTreeSet::new());
         let mut versions = Vec::new();
         // Adds 101 tasks in a scattered order, and then removes them.
         for step in 0..202 {
-            let task = Id::from(&*format!("t{}", step * 37 % 101));
+            let task = Key::from(&*format!("t{}", step * 37 % 101));
             if model.insert(task) {
                 index.update(task, None, Some(node));
             } else {

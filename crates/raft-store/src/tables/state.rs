@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Kind, Node, Object, Service, Task, TaskSpec};
+use swarm_api::{Config, Kind, Network, Node, Object, Secret, Service, Task, TaskSpec};
 
-use super::id::Id;
+use super::key::Key;
 use super::node_index::NodeIndex;
 use super::object;
 use super::object::KIND_COUNT;
@@ -18,6 +19,9 @@ use crate::tables::change::{Action, Change};
 
 /// Number of request IDs retained for deduplication. This covers minutes at full load, and clients retry within seconds.
 pub(crate) const MAX_REQUEST_IDS: usize = 10_000;
+
+/// Key in the node index for the tasks that have no node. It is the empty ID, which no node has.
+pub(crate) const UNASSIGNED: Key = Key::MIN;
 
 /// Table row, compared by pointer. Every write allocates a new object, and comparing by value would force a diff to read
 /// all neighbors of each changed row.
@@ -33,18 +37,18 @@ impl PartialEq for Row {
 /// Objects of one kind.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
-    by_id: OrdMap<Id, Row>,
-    by_name: OrdMap<Arc<str>, Id>,
+    by_id: OrdMap<Key, Row>,
+    by_name: OrdMap<Arc<str>, Key>,
 }
 
 impl Table {
-    pub(crate) fn get(&self, id: impl Into<Id>) -> Option<&Arc<Object>> {
+    pub(crate) fn get(&self, id: impl Into<Key>) -> Option<&Arc<Object>> {
         self.get_by_id(&id.into())
     }
 
     // Not generic and not inlined, so that callers that are optimized for size do not compile their own, slower lookup.
     #[inline(never)]
-    fn get_by_id(&self, id: &Id) -> Option<&Arc<Object>> {
+    fn get_by_id(&self, id: &Key) -> Option<&Arc<Object>> {
         self.by_id.get(id).map(|Row(object)| object)
     }
 
@@ -73,7 +77,7 @@ impl Table {
         })
     }
 
-    fn remove_name(&mut self, name: &str, id: &Id) {
+    fn remove_name(&mut self, name: &str, id: &Key) {
         // The name may have moved to another object in the same transaction.
         if self.by_name.get(name) == Some(id) {
             self.by_name.remove(name);
@@ -82,7 +86,7 @@ impl Table {
 
     /// Returns the objects with an ID that starts with `prefix`, ordered by ID.
     pub(crate) fn by_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Object>> {
-        let prefix = Id::from(prefix);
+        let prefix = Key::from(prefix);
         self.by_id
             .range(prefix..)
             .take_while(move |(id, _)| id.starts_with(prefix))
@@ -93,7 +97,7 @@ impl Table {
 /// Secondary index from a key to object IDs. It uses a single set because most groups are small, and stores only IDs
 /// because most updates do not change indexed fields.
 #[derive(Clone)]
-pub(crate) struct Index<K>(OrdSet<(K, Id)>);
+pub(crate) struct Index<K>(OrdSet<(K, Key)>);
 
 impl<K> Default for Index<K> {
     fn default() -> Self {
@@ -103,7 +107,7 @@ impl<K> Default for Index<K> {
 
 impl<K: Ord + Clone> Index<K> {
     /// Moves an object from the `old` key to the `new` key.
-    fn update(&mut self, id: &Id, old: Option<K>, new: Option<K>) {
+    fn update(&mut self, id: &Key, old: Option<K>, new: Option<K>) {
         if old == new {
             return;
         }
@@ -116,13 +120,13 @@ impl<K: Ord + Clone> Index<K> {
     }
 
     /// Returns the IDs for `key` in order.
-    pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &Id> {
+    pub(crate) fn get(&self, key: K) -> impl Iterator<Item = &Key> {
         self.range_while(key.clone(), move |candidate| *candidate == key)
     }
 
     /// Returns the first entry with a key at or after `first`.
-    pub(crate) fn first_at_or_after(&self, first: K) -> Option<&(K, Id)> {
-        self.0.range((first, Id::MIN)..).next()
+    pub(crate) fn first_at_or_after(&self, first: K) -> Option<&(K, Key)> {
+        self.0.range((first, Key::MIN)..).next()
     }
 
     /// Returns the IDs of all consecutive keys, starting at `first`, that satisfy `in_group`.
@@ -130,19 +134,19 @@ impl<K: Ord + Clone> Index<K> {
         &self,
         first: K,
         in_group: impl Fn(&K) -> bool,
-    ) -> impl Iterator<Item = &Id> {
-        let group = self.0.range((first, Id::MIN)..);
+    ) -> impl Iterator<Item = &Key> {
+        let group = self.0.range((first, Key::MIN)..);
         group.take_while(move |(key, _)| in_group(key)).map(|(_, id)| id)
     }
 }
 
-impl Index<Id> {
+impl Index<Key> {
     /// Replaces all keys of an object that can have several, such as the secrets of a service.
-    fn update_all<'a>(
+    fn update_all<'a, T: 'a>(
         &mut self,
-        id: &Id,
-        old: impl Iterator<Item = &'a str>,
-        new: impl Iterator<Item = &'a str>,
+        id: &Key,
+        old: impl Iterator<Item = &'a Id<T>>,
+        new: impl Iterator<Item = &'a Id<T>>,
     ) {
         for key in old {
             self.update(id, Some(key.into()), None);
@@ -157,19 +161,19 @@ impl Index<Id> {
 #[derive(Clone, Default)]
 pub(crate) struct Indexes {
     /// Keyed by service ID and spec version.
-    pub(crate) tasks_by_spec_version: Index<(Id, u64)>,
+    pub(crate) tasks_by_spec_version: Index<(Key, u64)>,
     pub(crate) tasks_by_node: NodeIndex,
     /// Omits the tasks that should run, which are the majority.
     pub(crate) tasks_desired_to_stop: Index<()>,
     pub(crate) task_summaries: TaskSummaries,
-    pub(crate) services_by_network: Index<Id>,
-    pub(crate) services_by_secret: Index<Id>,
-    pub(crate) services_by_config: Index<Id>,
+    pub(crate) services_by_network: Index<Key>,
+    pub(crate) services_by_secret: Index<Key>,
+    pub(crate) services_by_config: Index<Key>,
 }
 
 impl Indexes {
     /// Updates the indexes for an object that changes from `old` to `new`. `None` means that the object does not exist.
-    fn update(&mut self, id: &Id, old: Option<&Object>, new: Option<&Object>) {
+    fn update(&mut self, id: &Key, old: Option<&Object>, new: Option<&Object>) {
         let object = old.or(new);
         if object.and_then(Task::from_object).is_some() {
             self.update_task(id, old.and_then(Task::from_object), new.and_then(Task::from_object));
@@ -178,26 +182,26 @@ impl Indexes {
         }
     }
 
-    fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
+    fn update_task(&mut self, id: &Key, old: Option<&Task>, new: Option<&Task>) {
         self.task_summaries.update_task(old, new);
         self.tasks_by_spec_version.update(id, old.map(spec_version_key), new.map(spec_version_key));
         self.tasks_by_node.update(*id, old.map(node_key), new.map(node_key));
         self.tasks_desired_to_stop.update(id, old.and_then(stop_key), new.and_then(stop_key));
     }
 
-    fn update_service(&mut self, id: &Id, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
+    fn update_service(&mut self, id: &Key, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
         self.services_by_network.update_all(id, network_ids(old), network_ids(new));
         self.services_by_secret.update_all(id, secret_ids(old), secret_ids(new));
         self.services_by_config.update_all(id, config_ids(old), config_ids(new));
     }
 }
 
-fn spec_version_key(task: &Task) -> (Id, u64) {
-    (task.service_id.as_str().into(), task.spec_version)
+fn spec_version_key(task: &Task) -> (Key, u64) {
+    (task.service_id().into(), task.spec_version)
 }
 
-fn node_key(task: &Task) -> Id {
-    task.node_id.as_str().into()
+fn node_key(task: &Task) -> Key {
+    task.node_id().map_or(UNASSIGNED, Key::from)
 }
 
 /// The index of the tasks that should stop has a single key.
@@ -214,18 +218,18 @@ fn is_down_node(object: &Object) -> bool {
     Node::from_object(object).is_some_and(Node::is_down)
 }
 
-fn network_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
-    task.into_iter().flat_map(|t| t.networks.iter().map(|n| n.target.as_str()))
+fn network_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &Id<Network>> {
+    task.into_iter().flat_map(|t| t.networks.iter().map(|n| n.network_id()))
 }
 
-fn secret_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
+fn secret_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &Id<Secret>> {
     let container = task.and_then(|t| t.container.as_ref());
-    container.into_iter().flat_map(|c| c.secrets.iter().map(|r| r.secret_id.as_str()))
+    container.into_iter().flat_map(|c| c.secrets.iter().map(|r| r.secret_id()))
 }
 
-fn config_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
+fn config_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &Id<Config>> {
     let container = task.and_then(|t| t.container.as_ref());
-    container.into_iter().flat_map(|c| c.configs.iter().map(|r| r.config_id.as_str()))
+    container.into_iter().flat_map(|c| c.configs.iter().map(|r| r.config_id()))
 }
 
 /// Complete replicated state.
@@ -295,7 +299,7 @@ impl State {
     /// Inserts or replaces an object and returns the previous value.
     pub(crate) fn put(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let table = &mut self.tables[object::kind(&object) as usize];
-        let id = Id::from(object::id(&object));
+        let id = Key::from(object::id(&object));
         let name = object::name(&object);
         let old = table.by_id.insert(id, Row(Arc::clone(&object))).map(|Row(old)| old);
 
@@ -314,7 +318,7 @@ impl State {
     }
 
     /// Removes an object and returns it.
-    pub(crate) fn remove(&mut self, kind: Kind, id: impl Into<Id>) -> Option<Arc<Object>> {
+    pub(crate) fn remove(&mut self, kind: Kind, id: impl Into<Key>) -> Option<Arc<Object>> {
         let table = &mut self.tables[kind as usize];
         let (id, Row(old)) = table.by_id.remove_with_key(&id.into())?;
         table.remove_name(object::name(&old), &id);
@@ -322,7 +326,7 @@ impl State {
         Some(old)
     }
 
-    fn update_indexes(&mut self, id: Id, old: Option<&Object>, new: Option<&Object>) {
+    fn update_indexes(&mut self, id: Key, old: Option<&Object>, new: Option<&Object>) {
         self.indexes.update(&id, old, new);
 
         // The tasks of a node that is down do not count as running.

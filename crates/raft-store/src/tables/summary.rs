@@ -1,10 +1,11 @@
 //! Task summaries by service. They are maintained with every write, so listing services does not read their tasks.
 
 use imbl::{OrdMap, OrdSet};
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Task, TaskState};
+use swarm_api::{Service, Task, TaskState};
 
-use super::id::Id;
+use super::key::Key;
 
 /// Summary of a service's tasks. If it is equal in two committed views of one store, so are the tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,20 +21,20 @@ pub struct TaskSummary {
 /// The summaries of all services that have tasks.
 #[derive(Clone, Default)]
 pub(crate) struct TaskSummaries {
-    by_service: OrdMap<Id, TaskSummary>,
-    down_nodes: OrdSet<Id>,
+    by_service: OrdMap<Key, TaskSummary>,
+    down_nodes: OrdSet<Key>,
 }
 
 impl TaskSummaries {
-    pub(crate) fn get(&self, service_id: &str) -> TaskSummary {
-        self.by_service.get(&Id::from(service_id)).copied().unwrap_or_default()
+    pub(crate) fn get(&self, service_id: &Id<Service>) -> TaskSummary {
+        self.by_service.get(&Key::from(service_id)).copied().unwrap_or_default()
     }
 
     /// Replaces `old` with `new`. `None` means that the task does not exist.
     pub(crate) fn update_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let Some(task) = new {
             let running = self.count_as_running(task);
-            let service = Id::from(&*task.service_id);
+            let service = Key::from(task.service_id());
             let last_write = task.version();
             if let Some(summary) = self.by_service.get_mut(&service) {
                 summary.total += 1;
@@ -45,7 +46,7 @@ impl TaskSummaries {
         }
 
         let Some(task) = old else { return };
-        let service = Id::from(&*task.service_id);
+        let service = Key::from(task.service_id());
         let running = self.count_as_running(task);
         let Some(summary) = self.by_service.get_mut(&service) else { return };
         summary.total -= 1;
@@ -58,7 +59,7 @@ impl TaskSummaries {
     /// Records that a node has become down or is no longer down. `tasks` are all tasks of the node.
     pub(crate) fn update_node<'a>(
         &mut self,
-        node_id: Id,
+        node_id: Key,
         is_down: bool,
         tasks: impl Iterator<Item = &'a Task>,
     ) {
@@ -69,14 +70,15 @@ impl TaskSummaries {
         }
 
         for task in tasks.filter(|task| is_running(task)) {
-            if let Some(summary) = self.by_service.get_mut(&Id::from(&*task.service_id)) {
+            if let Some(summary) = self.by_service.get_mut(&Key::from(task.service_id())) {
                 summary.running = if is_down { summary.running - 1 } else { summary.running + 1 };
             }
         }
     }
 
     fn count_as_running(&self, task: &Task) -> u64 {
-        u64::from(is_running(task) && !self.down_nodes.contains(&Id::from(&*task.node_id)))
+        let is_down = |node_id| self.down_nodes.contains(&Key::from(node_id));
+        u64::from(is_running(task) && !task.node_id().is_some_and(is_down))
     }
 }
 
@@ -127,10 +129,11 @@ mod tests {
                 apply(&mut state, step);
                 let view = View(state.clone().into());
                 for service in ["s0", "s1"] {
-                    let tasks = || view.tasks_by_service(service);
-                    let is_down = |id: &str| view.get::<Node>(id).is_some_and(Node::is_down);
+                    let tasks = || view.tasks_by_service(Id::new(service));
+                    let is_down =
+                        |id: &str| view.get(Id::new(id)).is_some_and(Node::is_down);
                     let running = tasks().filter(|t| is_running(t) && !is_down(&t.node_id)).count();
-                    let summary = view.task_summary(service);
+                    let summary = view.task_summary(Id::new(service));
                     prop_assert_eq!(summary.total, tasks().count() as u64);
                     prop_assert_eq!(summary.running, running as u64);
                 }

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use prost::Message;
 use rustc_hash::FxHashMap;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Kind, Meta, Object, Version, time};
+use swarm_api::time::UnixTime;
+use swarm_api::{Kind, Meta, Object, Version};
 
-use super::id;
-use super::id::Id;
+use super::key;
+use super::key::Key;
 use super::object;
 use super::state::State;
 use crate::error::StoreError;
@@ -22,7 +24,7 @@ const ACTION_OVERHEAD: usize = 32;
 
 /// Undo record for a written object.
 pub(crate) struct UndoRecord {
-    pub(crate) key: (Kind, Id),
+    pub(crate) key: (Kind, Key),
     pub(crate) before: Option<Arc<Object>>,
     /// The latest value that the transaction wrote.
     pub(crate) after: Option<Arc<Object>>,
@@ -38,13 +40,13 @@ pub struct Transaction {
     meta: Meta,
     undo_log: Vec<UndoRecord>,
     /// Position in `undo_log` of each written object.
-    undo_positions: FxHashMap<(Kind, Id), usize>,
+    undo_positions: FxHashMap<(Kind, Key), usize>,
 }
 
 impl Transaction {
     /// Creates a transaction on `working` that writes at version `index`.
-    pub(crate) fn new(base: View, working: View, index: u64, now_ns: i64) -> Self {
-        let now = Some(time::from_nanos(now_ns));
+    pub(crate) fn new(base: View, working: View, index: u64, now: UnixTime) -> Self {
+        let now = Some(now.into());
         let version = Some(Version { index });
         let meta = Meta { version, created_at: now, updated_at: now, created_index: index };
         Self { base, working, meta, undo_log: Vec::new(), undo_positions: FxHashMap::default() }
@@ -58,9 +60,9 @@ impl Transaction {
     /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the ID or name is in use,
     /// and [`StoreError::Invalid`] if the ID is empty or too long.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        id::validate(T::NOUN, object.id().as_str())?;
-        if self.working.get_including_deleted::<T>(object.id().as_str()).is_some() {
-            return Err(already_exists::<T>(object.id().as_str()));
+        key::validate(T::NOUN, object.id())?;
+        if self.working.get_including_deleted::<T>(object.id()).is_some() {
+            return Err(already_exists::<T>(object.id()));
         }
         if !object.name().is_empty() && self.working.by_name::<T>(object.name()).is_some() {
             return Err(already_exists::<T>(object.name()));
@@ -74,23 +76,19 @@ impl Transaction {
     /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
     /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let old = Arc::clone(self.require_existing::<T>(object.id().as_str())?);
+        let old = Arc::clone(self.require_existing::<T>(object.id())?);
 
         // A caller may update an object twice from the same copy, whose version is then outdated.
         let expected = object.version();
         let actual = object::version(&old);
-        if expected != actual && self.base_version(T::KIND, object.id().as_str()) != Some(expected)
-        {
-            let id = object.id().as_str().to_owned();
+        if expected != actual && self.base_version(object.id()) != Some(expected) {
+            let id = object.id().into();
             return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
         }
 
         let name = object.name();
         if !name.is_empty()
-            && self
-                .working
-                .by_name::<T>(name)
-                .is_some_and(|owner| owner.id().as_str() != object.id().as_str())
+            && self.working.by_name::<T>(name).is_some_and(|owner| owner.id() != object.id())
         {
             return Err(already_exists::<T>(name));
         }
@@ -100,7 +98,7 @@ impl Transaction {
     }
 
     /// Removes an object. Returns [`StoreError::NotFound`] if it does not exist.
-    pub fn remove<T: Stored>(&mut self, id: &str) -> Result<(), StoreError> {
+    pub fn remove<T: Stored>(&mut self, id: &Id<T>) -> Result<(), StoreError> {
         self.require_existing::<T>(id)?;
         let before = self.state_mut().remove(T::KIND, id);
         self.record_undo((T::KIND, id.into()), before, None);
@@ -131,22 +129,22 @@ impl Transaction {
         })
     }
 
-    fn require_existing<T: Stored>(&self, id: &str) -> Result<&Arc<Object>, StoreError> {
+    fn require_existing<T: Stored>(&self, id: &Id<T>) -> Result<&Arc<Object>, StoreError> {
         self.working
             .0
             .table(T::KIND)
             .get(id)
-            .ok_or_else(|| StoreError::NotFound { kind: T::NOUN, id: id.to_owned() })
+            .ok_or_else(|| StoreError::NotFound { kind: T::NOUN, id: id.into() })
     }
 
-    fn base_version(&self, kind: Kind, id: &str) -> Option<u64> {
-        let index = self.undo_positions.get(&(kind, id.into()))?;
+    fn base_version<T: Stored>(&self, id: &Id<T>) -> Option<u64> {
+        let index = self.undo_positions.get(&(T::KIND, id.into()))?;
         Some(self.undo_log[*index].base_version)
     }
 
     /// Replaces `old` with `object` and returns the position of its undo record.
     fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> usize {
-        let id = Id::from(object.id().as_str());
+        let id = Key::from(object.id());
         let mut meta = self.meta;
 
         // An object that the batch has removed and created again is replicated as an update.
@@ -164,7 +162,7 @@ impl Transaction {
     /// Records a write, creating the undo record on the first write to an object. Returns its position.
     fn record_undo(
         &mut self,
-        key: (Kind, Id),
+        key: (Kind, Key),
         before: Option<Arc<Object>>,
         after: Option<Arc<Object>>,
     ) -> usize {
@@ -187,7 +185,7 @@ impl Transaction {
         let mut size = None;
         for UndoRecord { before, after, .. } in &self.undo_log {
             if before.is_some() || after.is_some() {
-                let object_bytes = after.as_ref().map_or(id::MAX_ID_BYTES, |o| o.encoded_len());
+                let object_bytes = after.as_ref().map_or(key::MAX_ID_BYTES, |o| o.encoded_len());
                 *size.get_or_insert(0) += ACTION_OVERHEAD + object_bytes;
             }
         }

@@ -3,11 +3,14 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Cluster, Node, NodeState, Object, Service, Task, TaskState};
+use swarm_api::{
+    Cluster, Config, Network, Node, NodeState, Object, Secret, Service, Task, TaskState, Volume,
+};
 
-use super::id::Id;
-use super::state::State;
+use super::key::Key;
+use super::state::{State, UNASSIGNED};
 use super::summary::TaskSummary;
 use crate::error::ResolveError;
 
@@ -48,11 +51,7 @@ fn describe_match<T: Stored>(object: &T) -> String {
         None => object.name().to_owned(),
     };
 
-    if name.is_empty() {
-        object.id().as_str().to_owned()
-    } else {
-        format!("{} ({name})", object.id().as_str())
-    }
+    if name.is_empty() { object.id().into() } else { format!("{} ({name})", object.id()) }
 }
 
 fn not_found<T: Stored>(reference: &str) -> ResolveError {
@@ -80,12 +79,12 @@ impl View {
     }
 
     /// Returns the object with this ID, unless it is pending deletion.
-    pub fn get<T: Stored>(&self, id: &str) -> Option<&T> {
+    pub fn get<T: Stored>(&self, id: &Id<T>) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast_live)
     }
 
     /// Like [`Self::get`], but includes objects that are pending deletion because they are still in use.
-    pub fn get_including_deleted<T: Stored>(&self, id: &str) -> Option<&T> {
+    pub fn get_including_deleted<T: Stored>(&self, id: &Id<T>) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast)
     }
 
@@ -128,7 +127,7 @@ impl View {
         if reference.is_empty() {
             return Err(not_found::<T>(reference));
         }
-        if let Some(object) = self.get(reference).or_else(|| self.by_name(reference)) {
+        if let Some(object) = self.get(Id::new(reference)).or_else(|| self.by_name(reference)) {
             return Ok(object);
         }
 
@@ -182,22 +181,22 @@ impl View {
 
     fn lookup<'a, T: Stored>(
         &'a self,
-        ids: impl Iterator<Item = &'a Id>,
+        ids: impl Iterator<Item = &'a Key>,
     ) -> impl Iterator<Item = &'a T> {
         let table = self.0.table(T::KIND);
         ids.filter_map(|id| table.get(*id)).filter_map(downcast)
     }
 
     /// Returns the service's tasks, ordered by spec version and then by ID.
-    pub fn tasks_by_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
-        let service = Id::from(service_id);
+    pub fn tasks_by_service(&self, service_id: &Id<Service>) -> impl Iterator<Item = &Task> {
+        let service = Key::from(service_id);
         let index = &self.0.indexes().tasks_by_spec_version;
         self.lookup(index.range_while((service, 0), move |(id, _)| *id == service))
     }
 
     /// Returns the service's tasks that have another spec version than the service, without reading its other tasks.
     pub fn outdated_tasks<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
-        let id = Id::from(service.id.as_str());
+        let id = Key::from(service.id());
         let current = service.spec_version;
         let index = &self.0.indexes().tasks_by_spec_version;
         let older = index.range_while((id, 0), move |key| *key < (id, current));
@@ -207,13 +206,13 @@ impl View {
     }
 
     /// Returns the summary of the service's tasks without reading them.
-    pub fn task_summary(&self, service_id: &str) -> TaskSummary {
+    pub fn task_summary(&self, service_id: &Id<Service>) -> TaskSummary {
         self.0.indexes().task_summaries.get(service_id)
     }
 
     /// Returns the first task of each service, including removed services. The cost is proportional to the number of services.
     pub fn first_task_per_service(&self) -> impl Iterator<Item = &Task> {
-        let mut next = (Id::MIN, 0);
+        let mut next = (Key::MIN, 0);
         std::iter::from_fn(move || {
             let ((service, _), task) =
                 self.0.indexes().tasks_by_spec_version.first_at_or_after(next)?;
@@ -222,9 +221,24 @@ impl View {
         })
     }
 
-    /// Returns the tasks assigned to the node, ordered by ID. Pass `""` for unassigned tasks.
-    pub fn tasks_by_node(&self, node_id: &str) -> impl Iterator<Item = &Task> {
+    /// Returns the tasks assigned to the node, ordered by ID.
+    pub fn tasks_by_node(&self, node_id: &Id<Node>) -> impl Iterator<Item = &Task> {
         self.lookup(self.0.indexes().tasks_by_node.get(node_id.into()))
+    }
+
+    /// Returns the tasks that have no node, ordered by ID.
+    pub fn unassigned_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.lookup(self.0.indexes().tasks_by_node.get(UNASSIGNED))
+    }
+
+    /// Returns the node of the task, or `None` if the task is unassigned or its node was removed.
+    pub fn node_of(&self, task: &Task) -> Option<&Node> {
+        self.get(task.node_id()?)
+    }
+
+    /// Returns the node with the current copy, unless there is no copy or the node was removed.
+    pub fn owner_of(&self, volume: &Volume) -> Option<&Node> {
+        self.get(volume.node_id()?)
     }
 
     /// Returns the tasks with this desired state, ordered by ID. Reads all tasks.
@@ -238,17 +252,17 @@ impl View {
     }
 
     /// Returns the services that reference the secret with this ID.
-    pub fn services_using_secret(&self, id: &str) -> impl Iterator<Item = &Service> {
+    pub fn services_using_secret(&self, id: &Id<Secret>) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_secret.get(id.into()))
     }
 
     /// Returns the services that reference the config with this ID.
-    pub fn services_using_config(&self, id: &str) -> impl Iterator<Item = &Service> {
+    pub fn services_using_config(&self, id: &Id<Config>) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_config.get(id.into()))
     }
 
     /// Returns the services attached to the network with this ID.
-    pub fn services_using_network(&self, id: &str) -> impl Iterator<Item = &Service> {
+    pub fn services_using_network(&self, id: &Id<Network>) -> impl Iterator<Item = &Service> {
         self.lookup(self.0.indexes().services_by_network.get(id.into()))
     }
 
@@ -277,8 +291,7 @@ mod tests {
         }
         let view = View(state.into());
         let service = Service { id: "b".into(), spec_version: 5, ..Service::default() };
-        let ids: Vec<&str> =
-            view.outdated_tasks(&service).map(|object| object.id().as_str()).collect();
+        let ids: Vec<&str> = view.outdated_tasks(&service).map(|task| task.id.as_str()).collect();
         assert_eq!(ids, ["b0", "b6"]);
     }
 }

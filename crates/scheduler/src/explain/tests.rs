@@ -1,17 +1,20 @@
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+
 use super::*;
 use crate::fixture::*;
 use crate::{Candidate, Outcome, schedule};
 
 fn explain_spec(cluster: &ClusterView, spec: &swarm_api::TaskSpec) -> Vec<NodeFit> {
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 1,
         spec,
         ports: &[],
         network_drivers: vec![],
         tasks: vec![],
     };
-    explain(cluster, &group, 10 * SECOND)
+    explain(cluster, &group, UnixTime::EPOCH + 10 * SECOND)
 }
 
 #[test]
@@ -41,15 +44,15 @@ fn top_ranked_node_matches_scheduling_decision() {
     let fits = explain_spec(&cluster, &spec);
     let order: Vec<&str> = fits.iter().map(|v| v.node_id.as_str()).collect();
     assert_eq!(order, ["c", "b", "a"]);
-    let tasks = vec![Candidate { task_id: "new", node_id: None, ..Candidate::default() }];
+    let tasks = vec![Candidate::new(Id::new("new"))];
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 1,
         spec: &spec,
         ports: &[],
         network_drivers: vec![],
         tasks,
     };
-    let placed = schedule(&mut cluster, &[group], 10 * SECOND);
-    assert_eq!(placed[0].outcome, Outcome::Assigned("c".into()));
+    let placed = schedule(&mut cluster, &[group], UnixTime::EPOCH + 10 * SECOND);
+    assert_eq!(placed[0].outcome, Outcome::Assigned(IdBuf::new("c")));
 }

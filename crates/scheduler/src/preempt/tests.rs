@@ -1,5 +1,7 @@
 use std::collections::HashMap;
 
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{Task, TaskState};
 
 use crate::fixture::*;
@@ -7,7 +9,7 @@ use crate::{Candidate, ClusterView, Outcome, Preemption, TaskGroup, schedule};
 
 /// Enables preemption for services `low` (priority -1), `mid` (0) and `high` (5).
 fn with_priorities(mut cluster: ClusterView) -> ClusterView {
-    cluster.priorities = Some(HashMap::from([("low".to_owned(), -1), ("high".to_owned(), 5)]));
+    cluster.priorities = Some(HashMap::from([(IdBuf::new("low"), -1), (IdBuf::new("high"), 5)]));
     cluster
 }
 
@@ -18,22 +20,22 @@ fn add_task(cluster: &mut ClusterView, id: &str, service: &str, node: &str, memo
 
 fn schedule_one(cluster: &mut ClusterView, id: &str, service: &str, memory: i64) -> Outcome {
     let spec = spec_reserving(memory);
-    let tasks = vec![Candidate { task_id: id, node_id: None, ..Candidate::default() }];
+    let tasks = vec![Candidate::new(Id::new(id))];
     let network_drivers = Vec::new();
     let group = TaskGroup {
-        service_id: service,
+        service_id: Id::new(service),
         spec_version: 1,
         spec: &spec,
         ports: &[],
         network_drivers,
         tasks,
     };
-    schedule(cluster, &[group], 0).remove(0).outcome
+    schedule(cluster, &[group], UnixTime::EPOCH).remove(0).outcome
 }
 
 fn preempts(node: &str, displaced: &[&str]) -> Outcome {
-    let victims = displaced.iter().map(|id| (*id).to_owned()).collect();
-    Outcome::Preempt(Preemption { node_id: node.into(), victims })
+    let victims = displaced.iter().map(|id| IdBuf::new(*id)).collect();
+    Outcome::Preempt(Preemption { node_id: IdBuf::new(node), victims })
 }
 
 #[test]

@@ -1,4 +1,6 @@
 use proptest::prelude::*;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Placement, PlacementPreference, TaskSpec};
 
 use super::*;
@@ -22,7 +24,7 @@ fn run_rebalance(
     names.sort_unstable();
     names.dedup();
     let group = |service_id| TaskGroup {
-        service_id,
+        service_id: Id::new(service_id),
         spec_version: 1,
         spec,
         ports: &[],
@@ -31,14 +33,14 @@ fn run_rebalance(
             .iter()
             .filter(|(service, ..)| *service == service_id)
             .map(|(_, node, id)| Candidate {
-                task_id: id,
-                node_id: Some(node),
-                ..Candidate::default()
+                task_id: Id::new(id),
+                node_id: Some(Id::new(node)),
+                predecessor: None,
             })
             .collect(),
     };
     let groups: Vec<TaskGroup<'_>> = names.into_iter().map(group).collect();
-    rebalance(cluster, &groups, 0, limits)
+    rebalance(cluster, &groups, UnixTime::EPOCH, limits)
 }
 
 fn rebalance_limits(max_moves: usize, min_task_difference: usize) -> RebalanceLimits {
@@ -116,8 +118,8 @@ proptest! {
             prop_assert!(rounds < 200, "rebalancing should terminate");
             for (name, node, n) in &mut layout {
                 if task_move.task_id.starts_with(*name) {
-                    *n += usize::from(*node == task_move.to);
-                    *n -= usize::from(*node == task_move.from);
+                    *n += usize::from(*node == task_move.to.as_str());
+                    *n -= usize::from(*node == task_move.from.as_str());
                 }
             }
         }

@@ -1,4 +1,6 @@
 use proptest::prelude::*;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     GenericResource, Placement, PortConfig, PublishMode, Resources, Task, TaskSpec, TaskState,
 };
@@ -14,17 +16,18 @@ fn replace_task(
     (old, node): (&str, &str),
     may_overlap: bool,
 ) -> Outcome {
-    let predecessor = Some(Predecessor { task_id: old, node_id: node, may_overlap });
-    let tasks = vec![Candidate { task_id: "new", predecessor, ..Candidate::default() }];
+    let predecessor =
+        Some(Predecessor { task_id: Id::new(old), node_id: Id::new(node), may_overlap });
+    let tasks = vec![Candidate { task_id: Id::new("new"), node_id: None, predecessor }];
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 2,
         spec,
         ports,
         network_drivers: vec![],
         tasks,
     };
-    schedule(cluster, &[group], SECOND).remove(0).outcome
+    schedule(cluster, &[group], UnixTime::EPOCH + SECOND).remove(0).outcome
 }
 
 fn running_task(id: &str, node: &str, spec: &TaskSpec) -> Task {
@@ -35,13 +38,13 @@ fn running_task(id: &str, node: &str, spec: &TaskSpec) -> Task {
 fn overlaps_predecessor_if_requested_and_fits() {
     let spec = spec_reserving(600);
     for (memory, may_overlap, expected) in [
-        (2000, true, Outcome::Assigned("a".into())),
-        (2000, false, Outcome::StopFirst { node_id: "a".into(), reason: String::new() }),
+        (2000, true, Outcome::Assigned(IdBuf::new("a"))),
+        (2000, false, Outcome::StopFirst { node_id: IdBuf::new("a"), reason: String::new() }),
         (
             1000,
             true,
             Outcome::StopFirst {
-                node_id: "a".into(),
+                node_id: IdBuf::new("a"),
                 reason: "insufficient resources on 1 node".into(),
             },
         ),
@@ -74,7 +77,7 @@ fn stop_first_reuses_predecessor_resources() {
         else {
             panic!("expected a stop-first outcome");
         };
-        assert_eq!(node_id, "a", "only the predecessor's resources should be reusable");
+        assert_eq!(node_id.as_str(), "a", "only the predecessor's resources should be reusable");
         assert!(reason.ends_with("on 2 nodes"), "{reason}");
     }
 }
@@ -107,14 +110,14 @@ fn shared_named_resource_is_freed_after_both_tasks() {
     cluster.put_task(&old);
     let outcome = replace_task(&mut cluster, (&spec, &[]), ("old", "a"), false);
     assert!(matches!(outcome, Outcome::StopFirst { .. }), "{outcome:?}");
-    assert_eq!(cluster.assigned_generic_resources("a", "new"), [gpus(&["g0"])]);
-    cluster.release_task("a", "old");
+    assert_eq!(cluster.assigned_generic_resources(Id::new("a"), Id::new("new")), [gpus(&["g0"])]);
+    cluster.release_task(Id::new("a"), Id::new("old"));
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1).len(), 1);
     assert!(
         schedule_tasks(&mut cluster, &spec, &[], 1)[0].starts_with("no suitable node"),
         "GPU should still be reserved"
     );
-    cluster.release_task("a", "new");
+    cluster.release_task(Id::new("a"), Id::new("new"));
     assert_eq!(schedule_tasks(&mut cluster, &spec, &[], 1), ["a"]);
 }
 
@@ -139,7 +142,7 @@ proptest! {
             let expected = replace_task(&mut uncached, (&spec, &[]), old, *may_overlap);
             prop_assert_eq!(&outcome, &expected);
             prop_assert_eq!(&cached, &uncached);
-            prop_assert!(cached.node(old.1).unwrap().tasks.contains_key(old.0));
+            prop_assert!(cached.node(Id::new(old.1)).unwrap().tasks.contains_key(Id::new(old.0)));
         }
     }
 }

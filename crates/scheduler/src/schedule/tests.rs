@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Endpoint, GenericResource, NodeAvailability, Placement, PlacementPreference, PlacementStrategy,
     Platform, Plugin, PortConfig, PublishMode, Resources, Task, TaskSpec, TaskState,
@@ -153,23 +155,23 @@ fn node_with_recent_failures_ranks_last() {
     for i in 0..5 {
         let mut failed = task(&format!("f{i}"), "s1", "a", TaskState::Failed);
         failed.spec_version = 1;
-        failed.status.as_mut().unwrap().timestamp = Some(swarm_api::time::from_nanos(SECOND));
+        failed.status.as_mut().unwrap().timestamp = Some((UnixTime::EPOCH + SECOND).into());
         cluster.put_task(&failed);
     }
     let mut later = cluster.clone();
     assert_eq!(schedule_tasks(&mut cluster, &TaskSpec::default(), &[], 1), ["b"]);
-    let tasks = vec![Candidate { task_id: "t", node_id: None, ..Candidate::default() }];
+    let tasks = vec![Candidate::new(Id::new("t"))];
     let spec = TaskSpec::default();
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 1,
         spec: &spec,
         ports: &[],
         network_drivers: vec![],
         tasks,
     };
-    let decision = schedule(&mut later, &[group], 400 * SECOND).remove(0);
-    assert_eq!(decision.outcome, Outcome::Assigned("a".into()));
+    let decision = schedule(&mut later, &[group], UnixTime::EPOCH + 400 * SECOND).remove(0);
+    assert_eq!(decision.outcome, Outcome::Assigned(IdBuf::new("a")));
 }
 
 #[test]
@@ -177,10 +179,10 @@ fn preassigned_node_is_only_validated() {
     let mut cluster = cluster([node_with_memory("a", 10), node_with_memory("b", 100)]);
     let spec = spec_reserving(50);
     let tasks = ["a", "b", "gone"]
-        .map(|n| Candidate { task_id: n, node_id: Some(n), ..Candidate::default() })
+        .map(|n| Candidate { task_id: Id::new(n), node_id: Some(Id::new(n)), predecessor: None })
         .to_vec();
     let group = TaskGroup {
-        service_id: "s1",
+        service_id: Id::new("s1"),
         spec_version: 1,
         spec: &spec,
         ports: &[],
@@ -188,12 +190,12 @@ fn preassigned_node_is_only_validated() {
         tasks,
     };
     let actual: Vec<_> =
-        schedule(&mut cluster, &[group], 0).into_iter().map(|d| d.outcome).collect();
+        schedule(&mut cluster, &[group], UnixTime::EPOCH).into_iter().map(|d| d.outcome).collect();
     assert_eq!(
         actual,
         [
             Outcome::Unschedulable("no suitable node (insufficient resources on 1 node)".into()),
-            Outcome::Assigned("b".into()),
+            Outcome::Assigned(IdBuf::new("b")),
             Outcome::Unschedulable("no suitable node (assigned node no longer exists)".into()),
         ]
     );
@@ -206,9 +208,9 @@ fn put_task_is_idempotent_and_removal_frees_resources() {
         Task { spec: Some(spec_reserving(50).into()), ..task("t", "s1", "a", TaskState::Running) };
     cluster.put_task(&existing);
     cluster.put_task(&existing);
-    assert_eq!(cluster.node("a").unwrap().active_for_service("s1"), 1);
-    cluster.release_task("a", "t");
-    assert_eq!(cluster.node("a").unwrap().active_count(), 0);
+    assert_eq!(cluster.node(Id::new("a")).unwrap().active_for_service(Id::new("s1")), 1);
+    cluster.release_task(Id::new("a"), Id::new("t"));
+    assert_eq!(cluster.node(Id::new("a")).unwrap().active_count(), 0);
     assert_eq!(schedule_tasks(&mut cluster, &spec_reserving(50), &[], 1), ["a"]);
 }
 
@@ -239,7 +241,7 @@ fn named_resources_are_assigned_exclusively() {
     cluster.put_task(&existing);
     let reason = "no suitable node (insufficient resources on 1 node)";
     assert_eq!(schedule_tasks(&mut cluster, &requesting(2), &[], 2), ["a", reason]);
-    let assigned = cluster.assigned_generic_resources("a", "new0");
+    let assigned = cluster.assigned_generic_resources(Id::new("a"), Id::new("new0"));
     let claims: Vec<_> = assigned.iter().map(|c| (c.names.join(","), c.count)).collect();
     assert_eq!(claims, [("A,C".to_owned(), 0), (String::new(), 1)]);
 }
@@ -274,20 +276,20 @@ fn skips_node_without_required_driver() {
     let mut cluster = cluster(nodes);
     let spec = TaskSpec::default();
     let mut schedule_with_driver = |driver: &'static str| {
-        let tasks = vec![Candidate { task_id: driver, node_id: None, ..Candidate::default() }];
+        let tasks = vec![Candidate::new(Id::new(driver))];
         let network_drivers = vec![driver];
         let group = TaskGroup {
-            service_id: "s",
+            service_id: Id::new("s"),
             spec_version: 1,
             spec: &spec,
             ports: &[],
             network_drivers,
             tasks,
         };
-        schedule(&mut cluster, &[group], 0).remove(0).outcome
+        schedule(&mut cluster, &[group], UnixTime::EPOCH).remove(0).outcome
     };
-    assert_eq!(schedule_with_driver("macvlan"), Outcome::Assigned("b".into()));
-    assert_eq!(schedule_with_driver("overlay"), Outcome::Assigned("a".into()));
+    assert_eq!(schedule_with_driver("macvlan"), Outcome::Assigned(IdBuf::new("b")));
+    assert_eq!(schedule_with_driver("overlay"), Outcome::Assigned(IdBuf::new("a")));
     let reason = "no suitable node (missing plugin on 2 nodes)";
     assert_eq!(schedule_with_driver("ipvlan"), Outcome::Unschedulable(reason.into()));
 }

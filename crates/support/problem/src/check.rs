@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
@@ -29,11 +29,11 @@ pub trait Check<S>: Send + Sync + 'static {
     /// Returns all kinds that the check reports.
     fn kinds(&self) -> &'static [Kind];
 
-    /// Adds the problems at `now`, in Unix nanoseconds.
-    fn check(&self, state: &S, now: i64, report: &mut Report);
+    /// Adds the problems at `now`.
+    fn check(&self, state: &S, now: UnixTime, report: &mut Report);
 
     /// Runs only this check, on the current thread.
-    fn problems(&self, state: &S, now: i64) -> Vec<Problem> {
+    fn problems(&self, state: &S, now: UnixTime) -> Vec<Problem> {
         let mut report = Report::default();
         self.check(state, now, &mut report);
         report.problems
@@ -98,8 +98,8 @@ impl<S: Clone + Send + Sync + 'static> Checks<S> {
         kinds
     }
 
-    /// Returns all problems at `now`, in Unix nanoseconds. Each has a start time.
-    pub async fn run(&self, state: &S, now: i64, depth: Depth) -> Report {
+    /// Returns all problems at `now`. Each has a start time.
+    pub async fn run(&self, state: &S, now: UnixTime, depth: Depth) -> Report {
         let mut report = Report::default();
 
         // One at a time, so that they need only one thread.
@@ -126,7 +126,7 @@ async fn run_check<S: Send + 'static>(
     check: Arc<dyn Check<S>>,
     source: &Source,
     state: S,
-    now: i64,
+    now: UnixTime,
 ) -> Option<Report> {
     let running = source.running.clone().lock_owned().await;
     let thread = tokio::task::spawn_blocking(move || {
@@ -142,7 +142,7 @@ async fn run_probe<S: 'static>(
     probe: &dyn Probe<S>,
     source: &Source,
     state: &S,
-    now: i64,
+    now: UnixTime,
 ) -> Report {
     let run = AssertUnwindSafe(async { probe.probe(state).await }).catch_unwind();
     let outcome = timeout(PROBE_TIMEOUT, run).await;
@@ -155,7 +155,7 @@ struct Source {
     /// Held by the thread of a check, so that one that hangs does not take a thread in every run.
     running: Arc<tokio::sync::Mutex<()>>,
     /// Time of the first observation, by code, subject and occurrence.
-    first_seen: Mutex<HashMap<[String; 3], i64>>,
+    first_seen: Mutex<HashMap<[String; 3], UnixTime>>,
 }
 
 impl Source {
@@ -164,7 +164,7 @@ impl Source {
     }
 
     /// Converts the outcome of a run to a report with start times.
-    fn finish(&self, outcome: Result<Option<Report>, Elapsed>, now: i64) -> Report {
+    fn finish(&self, outcome: Result<Option<Report>, Elapsed>, now: UnixTime) -> Report {
         let (mut report, failure) = match outcome {
             Ok(Some(report)) if self.declares_all(&report) => (report, None),
             Ok(Some(report)) => (report, Some("it reported a code that it does not declare")),
@@ -183,7 +183,7 @@ impl Source {
         for problem in report.problems.iter_mut().filter(|problem| problem.started_at.is_none()) {
             let key = [problem.code.clone(), problem.subject(), problem.occurrence.clone()];
             let started_at = first_seen.get(&key).copied().unwrap_or(now);
-            problem.started_at = Some(from_nanos(started_at));
+            problem.started_at = Some(started_at.into());
             current.insert(key, started_at);
         }
 
@@ -213,7 +213,7 @@ mod tests {
             &[FULL]
         }
 
-        fn check(&self, is_full: &Option<bool>, _: i64, report: &mut Report) {
+        fn check(&self, is_full: &Option<bool>, _: UnixTime, report: &mut Report) {
             if is_full.unwrap() {
                 report.add(&FULL, Object::only("disk"), "", "");
             }
@@ -236,21 +236,27 @@ mod tests {
         checks.add(Disk);
         let run = async |state, now| checks.run(&state, now, Depth::Checks).await.problems;
 
-        run(Some(true), 1).await;
-        assert_eq!(run(None, 2).await[0].severity(), Severity::Unknown);
-        assert_eq!(run(Some(true), 3).await[0].started_at, Some(from_nanos(1)));
+        run(Some(true), UnixTime::from_nanos(1)).await;
+        assert_eq!(run(None, UnixTime::from_nanos(2)).await[0].severity(), Severity::Unknown);
+        assert_eq!(
+            run(Some(true), UnixTime::from_nanos(3)).await[0].started_at,
+            Some(UnixTime::from_nanos(1).into())
+        );
 
-        assert!(run(Some(false), 4).await.is_empty());
-        assert_eq!(run(Some(true), 5).await[0].started_at, Some(from_nanos(5)));
+        assert!(run(Some(false), UnixTime::from_nanos(4)).await.is_empty());
+        assert_eq!(
+            run(Some(true), UnixTime::from_nanos(5)).await[0].started_at,
+            Some(UnixTime::from_nanos(5).into())
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn probe_runs_on_demand_and_is_unknown_if_it_hangs() {
         let mut checks = Checks::<()>::default();
         checks.add_probe(Disk);
-        assert!(checks.run(&(), 0, Depth::Checks).await.problems.is_empty());
+        assert!(checks.run(&(), UnixTime::EPOCH, Depth::Checks).await.problems.is_empty());
 
-        let problems = checks.run(&(), 0, Depth::ChecksAndProbes).await.problems;
+        let problems = checks.run(&(), UnixTime::EPOCH, Depth::ChecksAndProbes).await.problems;
         assert_eq!(problems[0].code, CHECK_FAILED.code);
         assert!(problems[0].is_unhealthy());
     }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use swarm_api::EventType;
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+use swarm_api::{EventType, Node};
 
 use crate::report::{MAX_TEXT_LEN, single_line};
 use crate::{Kind, Object, Problem, Severity, list};
@@ -36,14 +37,14 @@ pub fn outgoing(problems: Vec<Problem>) -> Vec<Problem> {
 
 /// Bounds and escapes the problems received at `now` from the authenticated node `node_id`. They
 /// cannot refer to a stored object or cause a notification.
-pub fn incoming(problems: &[Problem], node_id: &str, now: i64) -> Vec<Problem> {
+pub fn incoming(problems: &[Problem], node_id: &Id<Node>, now: UnixTime) -> Vec<Problem> {
     let mut accepted = Vec::new();
     for problem in problems.iter().take(MAX_PROBLEMS) {
         let object = problem.object.as_ref().map(|object| {
             let kind = single_line(&object.kind, MAX_NAME_LEN);
             Object::named(&kind, single_line(&object.name, MAX_NAME_LEN))
         });
-        let started_at = problem.started_at.as_ref().map_or(now, to_nanos);
+        let started_at = problem.started_at.as_ref().map_or(now, UnixTime::from);
         let redacted_cause = problem.redacted_cause.as_deref();
 
         accepted.push(Problem {
@@ -53,7 +54,7 @@ pub fn incoming(problems: &[Problem], node_id: &str, now: i64) -> Vec<Problem> {
             cause: single_line(&problem.cause, MAX_TEXT_LEN),
             redacted_cause: redacted_cause.map(|cause| single_line(cause, MAX_NAME_LEN)),
             remedy: single_line(&problem.remedy, MAX_TEXT_LEN),
-            started_at: Some(from_nanos(started_at.min(now))),
+            started_at: Some(started_at.min(now).into()),
             node_id: node_id.into(),
             admin_only: problem.admin_only,
             ..Problem::default()
@@ -76,7 +77,7 @@ mod tests {
             ..Problem::default()
         };
 
-        let accepted = incoming(&vec![forged; 2 * MAX_PROBLEMS], "w1", 0);
+        let accepted = incoming(&vec![forged; 2 * MAX_PROBLEMS], Id::new("w1"), UnixTime::EPOCH);
 
         assert_eq!(accepted.len(), MAX_PROBLEMS);
         let problem = &accepted[0];

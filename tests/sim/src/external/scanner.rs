@@ -2,7 +2,6 @@
 //! a failed download is retried only after an hour. Calls that only RPCs make are not simulated.
 
 use futures::future::BoxFuture;
-use swarm_api::time::from_nanos;
 use swarm_control::image_query::ImageQuery;
 use swarm_rpc::prelude::*;
 use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
@@ -75,7 +74,7 @@ impl ScannerHost for ExternalClient {
     ) -> BoxFuture<'a, Outcome<ScanDatabase>> {
         Box::pin(async move {
             self.0.external_delay().await;
-            let built_at = Some(from_nanos(self.0.now_ns(0)));
+            let built_at = Some(self.0.now(0).into());
             Ok(ScanDatabase { file: Some(file.clone()), built_at, ..Default::default() })
         })
     }

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use swarm_api::time::from_nanos;
 use swarm_api::{Backup, BackupRepository};
 use swarm_backup::{AccessError, RepositoryClient};
 
@@ -23,7 +22,7 @@ impl RepositoryClient for ExternalClient {
                 self.0.report_violation("snapshot-uploads: the directory is empty".to_owned());
             }
 
-            let created_at = Some(from_nanos(self.0.now_ns(0)));
+            let created_at = Some(self.0.now(0).into());
             let backup = Backup {
                 id: self.0.with_rng(swarm_api::id::new_id),
                 created_at,

@@ -14,7 +14,7 @@ impl StoreInvariant for NodeCapacity {
     fn check(&mut self, view: &View) -> Result<(), String> {
         for node in view.all::<Node>() {
             let active: Vec<&Task> = view
-                .tasks_by_node(&node.id)
+                .tasks_by_node(node.id())
                 .filter(|task| (TaskState::Assigned..=TaskState::Running).contains(&task.state()))
                 .collect();
             check_memory(node, &active)?;

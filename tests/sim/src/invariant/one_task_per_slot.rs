@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Node, NodeAvailability, Service, Task, TaskState, UpdateOrder};
+use swarm_api::id::Id;
+use swarm_api::{NodeAvailability, Service, Task, TaskState, UpdateOrder};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -33,8 +34,8 @@ impl StoreInvariant for OneTaskPerSlot {
         slots.retain(|_, tasks| tasks.len() > 1);
         slots.retain(|(service_id, ..), tasks| {
             let has_leaving_task = tasks.iter().any(|task| is_leaving(view, task));
-            let allows_second =
-                has_leaving_task || view.get::<Service>(service_id).is_none_or(uses_start_first);
+            let allows_second = has_leaving_task
+                || view.get::<Service>(Id::new(service_id)).is_none_or(uses_start_first);
             tasks.len() > 1 + usize::from(allows_second)
         });
 
@@ -58,7 +59,7 @@ fn uses_start_first(service: &Service) -> bool {
 
 /// Returns whether the task is being moved off its node by an eviction or a drain.
 fn is_leaving(view: &View, task: &Task) -> bool {
-    let node = view.get::<Node>(&task.node_id);
+    let node = view.node_of(task);
     let availability = node.and_then(|node| node.spec.as_ref()).map(|spec| spec.availability());
     !task.eviction_reason.is_empty() || availability == Some(NodeAvailability::Drain)
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use swarm_api::constraint::Constraint;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeAvailability, Task, TaskState, Volume, VolumePhase};
+use swarm_api::{NodeAvailability, Task, TaskState, Volume, VolumePhase};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -18,14 +19,14 @@ pub struct PlacementFilters {
 
 impl StoreInvariant for PlacementFilters {
     fn check(&mut self, view: &View) -> Result<(), String> {
-        self.checked_tasks.retain(|id| view.get::<Task>(id).is_some());
+        self.checked_tasks.retain(|id| view.get::<Task>(Id::new(id)).is_some());
 
         for task in view.all::<Task>().filter(|t| t.state() >= TaskState::Assigned) {
             if task.node_id.is_empty() || !self.checked_tasks.insert(task.id.clone()) {
                 continue;
             }
 
-            let Some(node) = view.get::<Node>(&task.node_id) else { continue };
+            let Some(node) = view.node_of(task) else { continue };
             let placement = task.spec.as_ref().and_then(|s| s.placement.as_ref());
             let constraints = placement.map_or(&[][..], |p| &p.constraints);
             let unmet = constraints.iter().find(|text| {
@@ -58,7 +59,7 @@ impl StoreInvariant for PlacementFilters {
 /// Returns whether the task is bound to a copy that an unsuccessful operation was meant to replace.
 fn is_rolled_back(view: &View, task: &Task) -> bool {
     task.volumes.iter().any(|binding| {
-        let history = view.get::<Volume>(&binding.volume_id).map_or(&[][..], |v| &v.history);
+        let history = view.get::<Volume>(binding.volume_id()).map_or(&[][..], |v| &v.history);
         history
             .iter()
             .any(|op| op.generation > binding.generation && op.phase() != VolumePhase::Succeeded)

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeAvailability, Service, Task, TaskState};
+use swarm_api::{NodeAvailability, Service, Task, TaskState};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -18,7 +19,7 @@ pub struct RestartNeedsCause {
 impl StoreInvariant for RestartNeedsCause {
     fn check(&mut self, view: &View) -> Result<(), String> {
         for id in &self.running_tasks {
-            let Some(task) = view.get::<Task>(id) else { continue };
+            let Some(task) = view.get::<Task>(Id::new(id)) else { continue };
             let is_being_stopped =
                 task.state() == TaskState::Running && task.desired_state() >= TaskState::Shutdown;
             if is_being_stopped && !self.has_cause(view, task) {
@@ -52,8 +53,8 @@ impl StoreInvariant for RestartNeedsCause {
 impl RestartNeedsCause {
     fn has_cause(&self, view: &View, task: &Task) -> bool {
         // A task is expected to stop when its service has been removed.
-        let Some(service) = view.get::<Service>(&task.service_id) else { return true };
-        let Some(node) = view.get::<Node>(&task.node_id) else { return true };
+        let Some(service) = view.get::<Service>(task.service_id()) else { return true };
+        let Some(node) = view.node_of(task) else { return true };
 
         let is_drained =
             node.spec.as_ref().is_some_and(|spec| spec.availability() == NodeAvailability::Drain);

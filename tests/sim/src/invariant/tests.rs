@@ -1,5 +1,7 @@
 //! Each invariant must report a deliberate violation and accept valid states.
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Secret, SecretSpec, Task, TaskState, TaskStatus};
 use swarm_raft_store::{Store, StoreError, Transaction};
 
@@ -78,7 +80,7 @@ fn views(writes: Vec<Write>) -> Vec<View> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let store = Store::standalone();
     let after = writes.into_iter().map(|write| {
-        runtime.block_on(store.transact(0, |tx| write(tx))).unwrap();
+        runtime.block_on(store.transact(UnixTime::EPOCH, |tx| write(tx))).unwrap();
         store.view()
     });
     after.collect()
@@ -195,7 +197,7 @@ fn detects_diverging_stores() {
 #[test]
 fn detects_version_regression_until_restart() {
     let change = |tx: &mut Transaction| {
-        let mut changed = tx.view().get::<Secret>("a").cloned().unwrap_or_default();
+        let mut changed = tx.view().get::<Secret>(Id::new("a")).cloned().unwrap_or_default();
         changed.spec.get_or_insert_default().data = b"new".to_vec();
         tx.update(changed)
     };

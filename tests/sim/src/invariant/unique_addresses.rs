@@ -43,7 +43,7 @@ impl StoreInvariant for UniqueAddresses {
 
         // A removed service keeps its virtual IPs until its last task has stopped.
         let mut retained_vips = BTreeSet::new();
-        for task in active.iter().filter(|task| view.get::<Service>(&task.service_id).is_none()) {
+        for task in active.iter().filter(|task| view.get::<Service>(task.service_id()).is_none()) {
             let vips = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
             retained_vips.extend(vips.map(|vip| (&vip.network_id, &vip.address, &task.service_id)));
         }

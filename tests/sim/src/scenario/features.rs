@@ -12,6 +12,7 @@ mod workload;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::{Node, NodeRole};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -140,7 +141,9 @@ async fn join_promoted_spares(world: Arc<World>) {
 
         let view = leader.replica.store().view();
         for host in MANAGER_COUNT..world.settings.host_count {
-            if view.get::<Node>(&node_id(host)).is_some_and(|node| node.role() == NodeRole::Manager)
+            if view
+                .get::<Node>(Id::new(&node_id(host)))
+                .is_some_and(|node| node.role() == NodeRole::Manager)
             {
                 membership::add(&world, host).await;
             }

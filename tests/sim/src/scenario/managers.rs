@@ -112,9 +112,8 @@ pub async fn add_workers(
     let (host, instance) = world.leader().ok_or("no leader")?;
     let nodes: Vec<Node> = nodes.into_iter().collect();
     let store = instance.replica.store();
-    let joined = store.transact(world.now_ns(host), |tx| {
-        nodes.iter().try_for_each(|node| tx.create(node.clone()))
-    });
+    let joined = store
+        .transact(world.now(host), |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
     joined.await.map_err(|e: StoreError| e.to_string())
 }
 
@@ -206,7 +205,7 @@ fn check_services(view: &View) -> Result<usize, String> {
     for service in view.all::<Service>() {
         let expected = replicas(service);
         let tasks: Vec<&Task> = view
-            .tasks_by_service(&service.id)
+            .tasks_by_service(service.id())
             .filter(|task| task.desired_state() == TaskState::Running)
             .collect();
         let running = tasks.iter().filter(|task| task.state() == TaskState::Running).count();
@@ -224,7 +223,7 @@ fn check_services(view: &View) -> Result<usize, String> {
     }
 
     for task in view.all::<Task>() {
-        if view.get::<Service>(&task.service_id).is_none() && task.state() <= TaskState::Running {
+        if view.get::<Service>(task.service_id()).is_none() && task.state() <= TaskState::Running {
             return Err(format!("task {} of a removed service is still running", task.id));
         }
     }

@@ -1,5 +1,6 @@
 //! Tracker tests with simulated manager responses.
 
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Meta, ReplicatedJobMode, RestartPolicy, ServiceSpec, TaskSpec, TaskStatus,
     UpdateConfig, UpdateStatus, service_spec,
@@ -117,7 +118,7 @@ fn shows_volume_move_and_fails_with_it() {
     wait.volume.operation = Some(VolumeOperation { automatic: true, ..Default::default() });
     let progress = wait.progressing(&[]);
     assert_eq!((progress.volume_operations.len(), progress.status), (1, Status::InProgress));
-    wait.volume.end_operation(VolumePhase::Failed, "disk full", 0);
+    wait.volume.end_operation(VolumePhase::Failed, "disk full", UnixTime::EPOCH);
     let failure = Status::Failed("move of volume db failed: disk full".into());
     assert_eq!(wait.progressing(&[]).status, failure);
 }

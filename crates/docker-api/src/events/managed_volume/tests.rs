@@ -1,5 +1,6 @@
 //! Tests for the conversion of store changes to volume events.
 
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, ContainerSpec, NodeState, NodeStatus, ServiceSpec, TaskStatus, VolumePhase,
 };
@@ -31,7 +32,10 @@ fn reports_lifecycle_but_not_progress() {
     };
     assert_eq!(change(|v| v.operation = Some(VolumeOperation::default())), "move_start");
     assert_eq!(change(|v| v.operation.as_mut().unwrap().progress = Some(Default::default())), "");
-    assert_eq!(change(|v| v.end_operation(VolumePhase::Failed, "disk full", 0)), "move_end");
+    assert_eq!(
+        change(|v| v.end_operation(VolumePhase::Failed, "disk full", UnixTime::EPOCH)),
+        "move_end"
+    );
     assert_eq!(change(|v| v.set_condition(VolumeCondition::Missing)), "unavailable");
     assert_eq!(change(|v| v.size_bytes = 1), "");
     assert_eq!(change(|v| (v.generation, v.node_id) = (2, String::new())), "abandon");

@@ -10,7 +10,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use swarm_api::VolumeOperationKind as Kind;
 use swarm_api::object::Stored;
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{BackupStatus, Schedule, Service, Volume, VolumeCondition, VolumePhase};
 use swarm_control::volume::operation;
 use swarm_control::volume::users::VolumeUsers;
@@ -28,23 +28,24 @@ pub(super) const MAX_OPERATIONS_PER_NODE: usize = 2;
 pub(super) const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_secs(60), Duration::from_secs(300), Duration::from_secs(1800)];
 
-/// Changed volumes, and the time of the next check in nanoseconds since the epoch.
+/// Changed volumes, and the time of the next check.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub volumes: Vec<Volume>,
-    pub next_check: Option<i64>,
+    pub next_check: Option<UnixTime>,
 }
 
 /// Updates the due times of all volumes and starts the operations that are due.
-pub(super) fn compute(view: &View, now: i64, new_id: &mut dyn FnMut() -> String) -> Plan {
+pub(super) fn compute(view: &View, now: UnixTime, new_id: &mut dyn FnMut() -> String) -> Plan {
     let mut volumes: Vec<&Volume> = view.all::<Volume>().collect();
     if volumes.is_empty() {
         return Plan::default();
     }
 
     // The volume that has waited longest for a backup goes first.
-    volumes
-        .sort_by_key(|v| v.backup.as_ref().and_then(|s| s.next_backup_at.as_ref()).map(to_nanos));
+    volumes.sort_by_key(|v| {
+        v.backup.as_ref().and_then(|s| s.next_backup_at.as_ref()).map(UnixTime::from)
+    });
 
     let mut planner = Planner { view, now, new_id, load: BTreeMap::new(), plan: Plan::default() };
     for operation in volumes.iter().filter_map(|volume| volume.operation.as_ref()) {
@@ -67,7 +68,7 @@ pub(super) fn compute(view: &View, now: i64, new_id: &mut dyn FnMut() -> String)
 
 struct Planner<'a> {
     view: &'a View,
-    now: i64,
+    now: UnixTime,
     new_id: &'a mut dyn FnMut() -> String,
     /// Number of operations in progress, by node ID.
     load: BTreeMap<String, usize>,
@@ -116,7 +117,7 @@ impl Planner<'_> {
     ) {
         let retry_at = retry_time(volume, kind);
         let due_at =
-            Timer::of(volume.backup.get_or_insert_default(), kind).due.as_ref().map(to_nanos);
+            Timer::of(volume.backup.get_or_insert_default(), kind).due.as_ref().map(UnixTime::from);
         let Some(start_at) = due_at.into_iter().chain(retry_at).min() else { return };
         if start_at > self.now {
             self.check_at(start_at);
@@ -135,7 +136,7 @@ impl Planner<'_> {
         let next = next_occurrence(schedule, self.now);
         *Timer::of(volume.backup.get_or_insert_default(), kind).due = next;
         if let Some(next) = &next {
-            self.check_at(to_nanos(next));
+            self.check_at(UnixTime::from(next));
         }
     }
 
@@ -153,7 +154,8 @@ impl Planner<'_> {
         declared: &DeclaredPolicy<'_>,
         users: &[&Service],
     ) {
-        let mut operation = operation::new(&(self.new_id)(), kind, &volume.node_id, self.now);
+        let Some(node_id) = volume.node_id() else { return };
+        let mut operation = operation::new(&(self.new_id)(), kind, node_id, self.now);
         operation.automatic = true;
         operation.reason = format!("scheduled by service {}", declared.service.name());
         operation.target.clone_from(&declared.policy.target);
@@ -179,7 +181,7 @@ impl Planner<'_> {
         }
     }
 
-    fn check_at(&mut self, time: i64) {
+    fn check_at(&mut self, time: UnixTime) {
         self.plan.next_check = Some(self.plan.next_check.map_or(time, |other| other.min(time)));
     }
 }
@@ -204,7 +206,7 @@ impl<'a> Timer<'a> {
     }
 
     /// Recomputes the due time if the schedule has changed.
-    fn follow(self, schedule: Option<&Schedule>, now: i64) {
+    fn follow(self, schedule: Option<&Schedule>, now: UnixTime) {
         let text = match schedule {
             None => String::new(),
             Some(Schedule { cron, timezone, .. }) if timezone.is_empty() => cron.clone(),
@@ -222,17 +224,17 @@ fn has_backup(status: &BackupStatus, policy: &BackupPolicy) -> bool {
     status.last.is_some() && status.target == policy.target
 }
 
-fn next_occurrence(schedule: &Schedule, now: i64) -> Option<Timestamp> {
-    CronSchedule::parse(schedule).ok()?.next_after(now).map(from_nanos)
+fn next_occurrence(schedule: &Schedule, now: UnixTime) -> Option<Timestamp> {
+    CronSchedule::parse(schedule).ok()?.next_after(now).map(Into::into)
 }
 
 /// Returns the time of the next retry if the last operation of this kind was automatic and failed.
-fn retry_time(volume: &Volume, kind: Kind) -> Option<i64> {
+fn retry_time(volume: &Volume, kind: Kind) -> Option<UnixTime> {
     let ended = volume.history.iter().rev().filter(|operation| operation.kind() == kind);
     let mut failures = ended.take_while(|operation| operation.phase() == VolumePhase::Failed);
     let last = failures.next().filter(|operation| operation.automatic)?;
     let earlier_failures = failures.count();
 
     let delay = RETRY_DELAYS.get(earlier_failures)?;
-    Some(to_nanos(last.phase_changed_at.as_ref()?).saturating_add(nanos(*delay)))
+    Some(UnixTime::from(last.phase_changed_at.as_ref()?) + *delay)
 }

@@ -2,7 +2,8 @@
 
 use std::time::UNIX_EPOCH;
 
-use swarm_api::time::nanos;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_control::volume::health;
 use swarm_controller::changes::wait_for_change;
@@ -13,7 +14,9 @@ use tokio_util::sync::CancellationToken;
 use super::plan::{MAX_OPERATIONS_PER_NODE, RETRY_DELAYS};
 use super::*;
 
-const HOUR: i64 = 3600 * 1_000_000_000;
+const HOUR: Duration = Duration::from_secs(3600);
+const NANOSECOND: Duration = Duration::from_nanos(1);
+const START: UnixTime = UnixTime::EPOCH;
 
 /// Returns a cluster with the volumes `names` on node `a`, which are backed up hourly and verified daily.
 fn world(names: &[&str]) -> World {
@@ -39,82 +42,82 @@ fn world(names: &[&str]) -> World {
 }
 
 fn volume(world: &World) -> Volume {
-    world.store.view().get::<Volume>("data").unwrap().clone()
+    world.store.view().get::<Volume>(Id::new("data")).unwrap().clone()
 }
 
 /// Runs a check at `now` and returns the kinds of the operations in progress.
-fn check_at(world: &World, now: i64) -> Vec<&'static str> {
-    let clock = Clock::new(move || UNIX_EPOCH + Duration::from_nanos(now as u64));
+fn check_at(world: &World, now: UnixTime) -> Vec<&'static str> {
+    let clock = Clock::new(move || now.into());
     futures::executor::block_on(check(&world.store, &clock)).unwrap();
     let view = world.store.view();
     view.all::<Volume>().filter_map(|v| Some(v.operation.as_ref()?.kind().noun())).collect()
 }
 
-fn end(world: &World, phase: VolumePhase, now: i64) {
+fn end(world: &World, phase: VolumePhase, now: UnixTime) {
     world.edit::<Volume>("data", |volume| volume.end_operation(phase, "", now));
 }
 
 #[test]
 fn missed_backups_are_overdue_and_run_once() {
     let world = world(&["data"]);
-    assert!(check_at(&world, 1).is_empty());
+    assert!(check_at(&world, START + NANOSECOND).is_empty());
     let version = world.store.view().version();
     world.set_node_state("a", NodeState::NodeDown);
-    assert!(check_at(&world, 5 * HOUR).is_empty());
+    assert!(check_at(&world, START + 5 * HOUR).is_empty());
     assert_eq!(world.store.view().version(), version + 1, "waiting should not write");
-    let problems = health::backup_problems(&volume(&world), 5 * HOUR);
+    let problems = health::backup_problems(&volume(&world), START + 5 * HOUR);
     assert!(
         matches!(&problems[..], [p] if p.starts_with("the backup is overdue by 4h")),
         "{problems:?}"
     );
     world.set_node_state("a", NodeState::NodeReady);
-    assert_eq!(check_at(&world, 5 * HOUR), ["backup"]);
-    end(&world, VolumePhase::Succeeded, 5 * HOUR);
-    assert!(check_at(&world, 6 * HOUR - 1).is_empty());
-    assert_eq!(check_at(&world, 6 * HOUR), ["backup"]);
+    assert_eq!(check_at(&world, START + 5 * HOUR), ["backup"]);
+    end(&world, VolumePhase::Succeeded, START + 5 * HOUR);
+    assert!(check_at(&world, START + 6 * HOUR - NANOSECOND).is_empty());
+    assert_eq!(check_at(&world, START + 6 * HOUR), ["backup"]);
 }
 
 #[test]
 fn failed_backup_is_retried_a_limited_number_of_times() {
     let world = world(&["data"]);
-    check_at(&world, 1);
-    let mut now = HOUR;
+    check_at(&world, START + NANOSECOND);
+    let mut now = START + HOUR;
     for delay in RETRY_DELAYS {
         assert_eq!(check_at(&world, now), ["backup"]);
         end(&world, VolumePhase::Failed, now);
-        now += nanos(delay);
-        assert!(check_at(&world, now - 1).is_empty());
+        now += delay;
+        assert!(check_at(&world, now - NANOSECOND).is_empty());
     }
     assert_eq!(check_at(&world, now), ["backup"]);
     end(&world, VolumePhase::Failed, now);
-    assert!(check_at(&world, 2 * HOUR - 1).is_empty());
+    assert!(check_at(&world, START + 2 * HOUR - NANOSECOND).is_empty());
 }
 
 #[test]
 fn verification_starts_after_the_first_backup_and_ends_with_the_policy() {
     let world = world(&["data"]);
-    check_at(&world, 1);
+    check_at(&world, START + NANOSECOND);
     assert_eq!(volume(&world).backup.unwrap().next_verify_at, None);
     world.edit::<Volume>("data", |volume| {
         let status = volume.backup.as_mut().unwrap();
         (status.target, status.last) = ("s3".into(), Some(Backup::default()));
     });
-    check_at(&world, 2);
-    assert_eq!(check_at(&world, HOUR / 2), ["verification"]);
+    check_at(&world, START + 2 * NANOSECOND);
+    assert_eq!(check_at(&world, START + HOUR / 2), ["verification"]);
     assert_eq!(volume(&world).operation.unwrap().source_volume, "data");
-    end(&world, VolumePhase::Succeeded, HOUR / 2);
+    end(&world, VolumePhase::Succeeded, START + HOUR / 2);
     world.remove::<Service>("data");
-    assert!(check_at(&world, 48 * HOUR).is_empty());
-    assert!(health::backup_problems(&volume(&world), 96 * HOUR).is_empty());
+    assert!(check_at(&world, START + 48 * HOUR).is_empty());
+    assert!(health::backup_problems(&volume(&world), START + 96 * HOUR).is_empty());
 }
 
 #[test]
 fn limits_concurrent_operations_per_node() {
     let world = world(&["data", "logs", "mail", "wiki"]);
-    check_at(&world, 1);
-    assert_eq!(check_at(&world, HOUR).len(), MAX_OPERATIONS_PER_NODE);
-    end(&world, VolumePhase::Succeeded, HOUR);
-    assert_eq!(check_at(&world, HOUR + 1).len(), MAX_OPERATIONS_PER_NODE);
+    check_at(&world, START + NANOSECOND);
+    assert_eq!(check_at(&world, START + HOUR).len(), MAX_OPERATIONS_PER_NODE);
+    end(&world, VolumePhase::Succeeded, START + HOUR);
+    assert_eq!(check_at(&world, START + HOUR + NANOSECOND).len(), MAX_OPERATIONS_PER_NODE);
     assert_eq!(volume(&world).operation, None);
 }
 

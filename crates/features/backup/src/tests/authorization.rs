@@ -1,5 +1,7 @@
 //! Operators' access to volumes and their backups.
 
+use swarm_api::time::UnixTime;
+
 use super::restores::{reader, request};
 use super::*;
 use crate::{repository, restore};
@@ -140,6 +142,6 @@ async fn policy_command_does_not_run_in_a_remaining_task_of_another_service() {
         volumes: vec![stored(&root, "shop_data").binding()],
         ..Task::default()
     };
-    root.store.transact(0, |tx| tx.create(task.clone())).await.unwrap();
+    root.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
     assert!(message(back_up(&root, "shop_data").await).contains("because task "));
 }

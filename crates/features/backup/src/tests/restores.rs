@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 
 use super::*;
 use crate::BackupReader;
@@ -24,7 +24,7 @@ impl BackupReader for TwoBackups {
             }
             let backup = |n: i64| Backup {
                 id: format!("aa{n}"),
-                created_at: Some(from_nanos(n * 10)),
+                created_at: Some(UnixTime::from_nanos(n * 10).into()),
                 ..Default::default()
             };
             Ok(vec![backup(2), backup(1)])
@@ -44,7 +44,10 @@ pub fn request(volume: &str, to: &str) -> RestoreVolumeRequest {
 async fn selects_the_backup_before_changing_anything() {
     let context = cluster().await;
     add_volume(&context, "data").await;
-    let at = |time| RestoreVolumeRequest { at: Some(from_nanos(time)), ..request("data", "") };
+    let at = |time| RestoreVolumeRequest {
+        at: Some(UnixTime::from_nanos(time).into()),
+        ..request("data", "")
+    };
     let id = |id: &str| RestoreVolumeRequest { backup_id: id.into(), ..request("data", "") };
     let version = context.store.view().version();
     for (request, expected) in [

@@ -1,6 +1,7 @@
 //! Reports the canary releases that wait for a user.
 
 use swarm_api::Service;
+use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -17,7 +18,7 @@ impl Check<View> for StalledCanaries {
         &[CANARY_STALLED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             if service.canary.is_none() || !service.is_update_paused() {
                 continue;

@@ -1,3 +1,5 @@
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     CanaryConfig, CanaryState, HttpRoute, HttpTraffic, Node, ServiceSpec, UpdateState, UpdateStatus,
 };
@@ -30,7 +32,7 @@ async fn store(state: UpdateState) -> Store {
         ..Service::default()
     };
     let store = Store::standalone();
-    let result = store.transact::<_, StoreError>(0, |tx| {
+    let result = store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| {
         tx.create(Node { id: "a".into(), ..Node::default() })?;
         tx.create(service.clone())
     });
@@ -66,15 +68,19 @@ impl CanaryAnalyzer {
                 ..Default::default()
             }
         });
-        let report =
-            TrafficReport { node_id: "a", session_id: "s", period: INTERVAL, entries: &entries };
+        let report = TrafficReport {
+            node_id: Id::new("a"),
+            session_id: "s",
+            period: INTERVAL,
+            entries: &entries,
+        };
         self.traffic.add_report(&self.store.view(), &report);
     }
 
     async fn verdict_after(&self, time: Duration) -> Option<CanaryVerdict> {
         advance(time).await;
         self.run("web", ()).await.unwrap();
-        let state = self.store.view().get::<Service>("web")?.canary.clone()?;
+        let state = self.store.view().get::<Service>(Id::new("web"))?.canary.clone()?;
         state.verdict.map(|_| state.verdict())
     }
 }
@@ -86,7 +92,7 @@ async fn new_leader_measures_the_step_again() {
     first.report(0);
     assert_eq!(first.verdict_after(INTERVAL / 2).await, None);
     let view = store.view();
-    let status = first.statuses.get(&view, view.get("web").unwrap()).unwrap();
+    let status = first.statuses.get(&view, view.get(Id::new("web")).unwrap()).unwrap();
     assert_eq!((status.canary.unwrap().requests, status.errors()), (1000, CanaryVerdict::Pass));
 
     let second = new_leader(&store).await;
@@ -98,7 +104,7 @@ async fn new_leader_measures_the_step_again() {
 #[tokio::test(start_paused = true)]
 async fn paused_release_can_only_fail() {
     let store = store(UpdateState::UpdatePaused).await;
-    assert_eq!(problems::StalledCanaries.problems(&store.view(), 0).len(), 1);
+    assert_eq!(problems::StalledCanaries.problems(&store.view(), UnixTime::EPOCH).len(), 1);
     let leader = new_leader(&store).await;
     leader.report(0);
     assert_eq!(leader.verdict_after(INTERVAL).await, None);

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use swarm_acme::dns::Action;
 use swarm_acme::{AcmeError, AcmeServer};
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Certificate, Cluster, DnsChallengeRecord};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
@@ -46,7 +47,7 @@ struct AcmeJob<'a> {
 #[derive(Clone, PartialEq)]
 pub(crate) struct Input {
     /// Time of the next order. `None` if only records must be deleted.
-    due_at: Option<i64>,
+    due_at: Option<UnixTime>,
     stale_records: Vec<DnsChallengeRecord>,
     /// Version of the cluster while an order is in progress, so that new settings take effect.
     settings_version: u64,
@@ -73,7 +74,8 @@ impl Controller for AcmeController {
         jobs.collect()
     }
 
-    async fn run(&self, id: &str, _: Input) -> Result<Next, JobError> {
+    async fn run(&self, key: &str, _: Input) -> Result<Next, JobError> {
+        let id = Id::new(key);
         let Self { store, clock, dispatcher, server } = self;
         let job = AcmeJob { leader: Leader { store, clock, dispatcher }, server: &**server };
 
@@ -115,7 +117,7 @@ fn can_order(cluster: &Cluster, certificate: &Certificate) -> bool {
 
 impl AcmeJob<'_> {
     /// Returns the certificate and its settings, or `None` if it cannot be ordered.
-    fn load(&self, id: &str) -> Option<(Certificate, Settings)> {
+    fn load(&self, id: &Id<Certificate>) -> Option<(Certificate, Settings)> {
         let view = self.leader.store.view();
         let cluster = view.cluster()?;
         let certificate = view.get::<Certificate>(id)?;
@@ -124,12 +126,11 @@ impl AcmeJob<'_> {
     }
 
     /// Performs the step that is due, and returns the delay until the next one.
-    async fn advance(&self, id: &str) -> Result<Duration, StoreError> {
+    async fn advance(&self, id: &Id<Certificate>) -> Result<Duration, StoreError> {
         let Some((certificate, settings)) = self.load(id) else { return Ok(MAX_INTERVAL) };
 
         let due_at = schedule::order_due_at(&certificate, &settings.account);
-        let remaining = u64::try_from(due_at - self.leader.clock.now_nanos()).unwrap_or(0);
-        let remaining = Duration::from_nanos(remaining).min(MAX_INTERVAL);
+        let remaining = due_at.saturating_duration_since(self.leader.clock.now()).min(MAX_INTERVAL);
         if remaining.is_zero() {
             self.order(&certificate, &settings).await?;
             return Ok(RETRY_DELAY);
@@ -163,7 +164,7 @@ impl AcmeJob<'_> {
             Ok(None) => Ok(()),
             Ok(Some(issued)) => {
                 tracing::info!(host, serial = issued.serial, "obtained an ACME certificate");
-                let commit = self.leader.commit(&certificate.id, |stored| {
+                let commit = self.leader.commit(certificate.id(), |stored| {
                     // If the routes have selected another issuer since, the order has been
                     // discarded.
                     if stored.order.is_some() {
@@ -174,9 +175,11 @@ impl AcmeJob<'_> {
             }
             Err(error) => {
                 tracing::warn!(host, %error, "failed to obtain an ACME certificate");
-                let now = self.leader.clock.now_nanos();
+                let now = self.leader.clock.now();
                 self.leader
-                    .commit(&certificate.id, |stored| schedule::record_failure(stored, &error, now))
+                    .commit(certificate.id(), |stored| {
+                        schedule::record_failure(stored, &error, now)
+                    })
                     .await
             }
         }
@@ -197,12 +200,12 @@ impl AcmeJob<'_> {
             self.server.renewal_window(&settings.account, &settings.account_key, &renewal_id);
         let Some(window) = window.await? else { return Ok(None) };
 
-        let renew_at = schedule::time_in_window(current, window, self.leader.clock.now_nanos());
-        let update = self.leader.update(&certificate.id, |stored| {
+        let renew_at = schedule::time_in_window(current, window, self.leader.clock.now());
+        let update = self.leader.update(certificate.id(), |stored| {
             if let Some(issued) = &mut stored.current
                 && issued.serial == current.serial
             {
-                issued.renew_at = Some(from_nanos(renew_at));
+                issued.renew_at = Some(renew_at.into());
             }
         });
         update.await?;
@@ -211,7 +214,7 @@ impl AcmeJob<'_> {
     }
 
     /// Deletes the records of finished orders. A record whose provider was removed is abandoned.
-    async fn delete_stale_records(&self, id: &str) -> Result<(), AcmeError> {
+    async fn delete_stale_records(&self, id: &Id<Certificate>) -> Result<(), AcmeError> {
         while let Some((record, provider)) = self.first_stale_record(id) {
             if let Some(provider) = provider {
                 self.leader.change_record(id, &provider, Action::Cleanup, &record).await?;
@@ -223,7 +226,10 @@ impl AcmeJob<'_> {
         Ok(())
     }
 
-    fn first_stale_record(&self, id: &str) -> Option<(DnsChallengeRecord, Option<Provider>)> {
+    fn first_stale_record(
+        &self,
+        id: &Id<Certificate>,
+    ) -> Option<(DnsChallengeRecord, Option<Provider>)> {
         let view = self.leader.store.view();
         let record = view.get::<Certificate>(id)?.stale_records.first()?;
         Some((record.clone(), Provider::find(view.cluster()?, &record.provider)))

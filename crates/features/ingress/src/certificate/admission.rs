@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
+use swarm_api::time::UnixTime;
 use swarm_api::{CertificateIssuer, HttpRoute, IssuedCertificate, Secret, Service};
 use swarm_raft_store::{Transaction, View};
 
@@ -25,7 +26,7 @@ enum RouteError {
 }
 
 /// Checks the routes that `tx` adds or changes, and the routes whose secret it replaces.
-pub(crate) fn check_writes(tx: &Transaction, now: i64) -> Result<(), ApiError> {
+pub(crate) fn check_writes(tx: &Transaction, now: UnixTime) -> Result<(), ApiError> {
     let mut checker = Checker { view: tx.view(), now, loaded: BTreeMap::new() };
 
     for (before, after) in tx.changes::<Service>() {
@@ -69,7 +70,7 @@ pub(crate) fn check_writes(tx: &Transaction, now: i64) -> Result<(), ApiError> {
 
 struct Checker<'a> {
     view: &'a View,
-    now: i64,
+    now: UnixTime,
     /// Certificates by the IDs of their secrets.
     loaded: BTreeMap<String, IssuedCertificate>,
 }

@@ -3,6 +3,7 @@
 use swarm_acme::dns::{self, Action, Cloudflare, Rfc2136};
 use swarm_acme::{AcmeError, Challenge};
 use swarm_api::dns_provider::Kind;
+use swarm_api::id::Id;
 use swarm_api::{
     AcmeAccount, AcmeChallenge, Certificate, CertificateProblem, ChallengeAssignment, Cluster,
     DnsChallengeRecord, DnsProvider,
@@ -78,7 +79,7 @@ impl Leader<'_> {
     /// Changes a certificate, unless it has been removed. Removes a remaining hook job if no record depends on it.
     pub async fn update(
         &self,
-        id: &str,
+        id: &Id<Certificate>,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), AcmeError> {
         self.commit(id, change).await.map_err(internal)
@@ -87,10 +88,10 @@ impl Leader<'_> {
     /// Like [`Self::update`], but preserves the error of the store.
     pub async fn commit(
         &self,
-        id: &str,
+        id: &Id<Certificate>,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), StoreError> {
-        let write = self.store.transact(self.clock.now_nanos(), |tx| {
+        let write = self.store.transact(self.clock.now(), |tx| {
             let Some(stored) = tx.view().get::<Certificate>(id) else { return Ok(()) };
             let mut certificate = stored.clone();
             change(&mut certificate);
@@ -124,7 +125,7 @@ impl Leader<'_> {
             None => response = Some(proxy_response(certificate, kind, challenge)?),
         }
 
-        let update = self.update(id, |stored| {
+        let update = self.update(Id::new(id), |stored| {
             if !schedule::uses_acme(stored) || stored.order.is_none() {
                 return;
             }
@@ -144,7 +145,7 @@ impl Leader<'_> {
         if let Some(provider) = &settings.provider
             && let Some(record) = &record
         {
-            self.change_record(id, provider, Action::Present, record).await?;
+            self.change_record(Id::new(id), provider, Action::Present, record).await?;
             dns::wait_for_record(&provider.settings, record).await
         } else if self.dispatcher.publish_challenges().await {
             Ok(())
@@ -156,7 +157,7 @@ impl Leader<'_> {
     /// Creates or deletes a record for the certificate `id`.
     pub async fn change_record(
         &self,
-        id: &str,
+        id: &Id<Certificate>,
         provider: &Provider,
         action: Action,
         record: &DnsChallengeRecord,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_control::context::ControlContext;
 use swarm_control::redact;
 use swarm_raft_store::View;
@@ -16,7 +16,7 @@ pub(crate) async fn list(
     request: ListCertificatesRequest,
 ) -> Result<ListCertificatesResponse, ApiError> {
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     let mut certificates: Vec<&Certificate> = match request.certificate.as_str() {
         "" => view.all().collect(),
@@ -59,21 +59,23 @@ pub(crate) async fn renew(
 ) -> Result<RenewRouteCertificateResponse, ApiError> {
     let renewed = context.update_object::<Certificate>(&request.certificate, |tx| {
         let mut certificate = tx.view().resolve::<Certificate>(&request.certificate)?.clone();
-        check_renewable(&certificate, context.clock.now_nanos())?;
+        check_renewable(&certificate, context.clock.now())?;
 
         certificate.renewal_requested = true;
         certificate.failure = None;
-        let id = certificate.id.clone();
+        let id = certificate.id().to_owned();
         tx.update(certificate)?;
         Ok(id)
     });
     Ok(RenewRouteCertificateResponse { certificate: Some(redact::certificate(&renewed.await?)) })
 }
 
-fn check_renewable(certificate: &Certificate, now: i64) -> Result<(), ApiError> {
+fn check_renewable(certificate: &Certificate, now: UnixTime) -> Result<(), ApiError> {
     let failure = certificate.active_failure();
     let rate_limit = failure.filter(|failure| failure.problem() == CertificateProblem::RateLimited);
-    let retry_at = rate_limit.and_then(|failure| failure.retry_at.as_ref()).map_or(0, to_nanos);
+    let retry_at = rate_limit
+        .and_then(|failure| failure.retry_at.as_ref())
+        .map_or(UnixTime::EPOCH, UnixTime::from);
 
     let reason = if certificate.unused_since.is_some() {
         "no route uses it".to_owned()
@@ -81,7 +83,7 @@ fn check_renewable(certificate: &Certificate, now: i64) -> Result<(), ApiError> 
         "it comes from a secret; replace it with `swarmctl secret update`".to_owned()
     } else if retry_at > now {
         let second = std::time::Duration::from_secs(1);
-        let seconds_rounded_up = (retry_at - now) / nanos(second) + 1;
+        let seconds_rounded_up = retry_at.saturating_duration_since(now).as_secs() + 1;
         let wait = second * u32::try_from(seconds_rounded_up).unwrap_or(u32::MAX);
         format!("the rate limit of the ACME server applies for another {}", duration::format(wait))
     } else {

@@ -6,8 +6,10 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_acme::AcmeError;
 use swarm_acme::dns::Action;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, CertificateProblem, DnsChallengeRecord, ReplicatedJobMode, RestartCondition,
     RunState, Service, ServiceSpec, duration, id,
@@ -54,7 +56,7 @@ pub(super) async fn run(store: &Store, clock: &Clock, call: &Call<'_>) -> Result
 
 async fn run_job(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), HookError> {
     let job_id = id::random_id();
-    let now = clock.now_nanos();
+    let now = clock.now();
     let mut commits = store.subscribe();
 
     let create = store.transact(now, |tx| {
@@ -66,7 +68,7 @@ async fn run_job(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), Ho
 
     let wait = async {
         loop {
-            let current = outcome(&store.view(), &job_id);
+            let current = outcome(&store.view(), Id::new(&job_id));
             match current {
                 Some(outcome) => return outcome,
                 None => wait_for_change(&mut commits, affects::<Service>).await,
@@ -80,7 +82,7 @@ async fn run_job(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), Ho
         Err(_) => Err(HookError::TimedOut),
     };
 
-    let remove = store.transact(clock.now_nanos(), |tx| remove_job(tx, call.certificate_id));
+    let remove = store.transact(clock.now(), |tx| remove_job(tx, call.certificate_id));
     remove.await.map_err(HookError::RemoveJob)?;
     result
 }
@@ -94,7 +96,7 @@ pub(super) fn remove_job(tx: &mut Transaction, certificate_id: &str) -> Result<(
         return Ok(());
     }
 
-    let id = job.id.clone();
+    let id = job.id().to_owned();
     tx.remove::<Service>(&id)
 }
 
@@ -103,7 +105,7 @@ fn job_name(certificate_id: &str) -> String {
 }
 
 /// Returns a job with the task template of `template`. It belongs to no stack, so that a deployment does not remove it.
-fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
+fn new_job(template: &Service, id: &str, call: &Call<'_>, now: UnixTime) -> Service {
     let mut task = template.task_spec().cloned().unwrap_or_default();
     task.restart.get_or_insert_default().set_condition(RestartCondition::None);
 
@@ -148,7 +150,7 @@ fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
 }
 
 /// Returns the result of the job, or `None` while it runs.
-fn outcome(view: &View, job_id: &str) -> Option<Result<(), HookError>> {
+fn outcome(view: &View, job_id: &Id<Service>) -> Option<Result<(), HookError>> {
     let Some(job) = view.get::<Service>(job_id) else {
         return Some(Err(HookError::JobRemoved));
     };

@@ -4,9 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_api::certificate::name;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
-use swarm_api::time::{from_nanos, nanos, to_nanos, unix_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, RouteCertificate,
     Secret, Service, id,
@@ -35,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A planned write. It is skipped if the object has changed since.
 enum Write {
     Put(Box<Certificate>),
-    Remove { id: String, version: u64 },
+    Remove { id: IdBuf<Certificate>, version: u64 },
 }
 
 /// Creates, renews and removes the certificate objects.
@@ -57,7 +58,7 @@ impl Controller for CertificateInventory {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        let has_more = pass(&self.store, self.clock.now()).await?;
+        let has_more = pass(&self.store, self.clock.system_time()).await?;
         Ok(if has_more { Next::immediately() } else { Next::after(CHECK_INTERVAL) })
     }
 }
@@ -85,7 +86,7 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
 
     // The first pass of a cluster only creates the CA.
     let Some(authority) = http_authority::authority(cluster) else {
-        let create = store.transact(unix_nanos(now), |tx| {
+        let create = store.transact(UnixTime::from(now), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
             http_authority::add_authority(&mut cluster, now).map_err(internal)?;
             tx.update(cluster)?;
@@ -101,7 +102,7 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
     }
 
     store
-        .transact(unix_nanos(now), |tx| writes.iter().try_for_each(|write| apply(tx, write)))
+        .transact(UnixTime::from(now), |tx| writes.iter().try_for_each(|write| apply(tx, write)))
         .await?;
     Ok(true)
 }
@@ -113,7 +114,7 @@ fn internal(error: impl ToString) -> ApiError {
 fn apply(tx: &mut Transaction, write: &Write) -> Result<(), StoreError> {
     match write {
         Write::Put(new) if new.meta.is_none() => tx.create(Certificate::clone(new)),
-        Write::Put(new) if has_version(tx, &new.id, new.version()) => {
+        Write::Put(new) if has_version(tx, new.id(), new.version()) => {
             tx.update(Certificate::clone(new))
         }
         Write::Remove { id, version } if has_version(tx, id, *version) => {
@@ -124,7 +125,7 @@ fn apply(tx: &mut Transaction, write: &Write) -> Result<(), StoreError> {
     }
 }
 
-fn has_version(tx: &Transaction, id: &str, version: u64) -> bool {
+fn has_version(tx: &Transaction, id: &Id<Certificate>, version: u64) -> bool {
     tx.view().get::<Certificate>(id).is_some_and(|stored| stored.version() == version)
 }
 
@@ -151,7 +152,7 @@ fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<W
     let unused =
         view.all::<Certificate>().filter(|certificate| !requested.contains_key(certificate.host()));
     let remaining = BATCH_SIZE - writes.len();
-    writes.extend(retire(unused.collect(), unix_nanos(now)).take(remaining));
+    writes.extend(retire(unused.collect(), UnixTime::from(now)).take(remaining));
     Ok(writes)
 }
 
@@ -161,16 +162,16 @@ fn new_certificate(host: &str) -> Certificate {
 }
 
 /// Returns the writes that mark or remove the certificates without a route.
-fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write> {
+fn retire(mut unused: Vec<&Certificate>, now: UnixTime) -> impl Iterator<Item = Write> {
     // The certificates that are most worth keeping come first.
     unused.sort_by_key(|certificate| {
         std::cmp::Reverse((is_issued_by_acme(certificate), unused_since(certificate, now)))
     });
 
     unused.into_iter().enumerate().filter_map(move |(rank, certificate)| {
-        let is_outdated = now - unused_since(certificate, now) >= nanos(RETENTION);
+        let is_outdated = unused_since(certificate, now) + RETENTION <= now;
         if !has_acme_state(certificate) || rank >= MAX_UNUSED || is_outdated {
-            Some(Write::Remove { id: certificate.id.clone(), version: certificate.version() })
+            Some(Write::Remove { id: certificate.id().to_owned(), version: certificate.version() })
         } else if certificate.unused_since.is_none() {
             Some(Write::Put(Box::new(marked_unused(certificate, now))))
         } else {
@@ -179,8 +180,8 @@ fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write
     })
 }
 
-fn unused_since(certificate: &Certificate, now: i64) -> i64 {
-    certificate.unused_since.as_ref().map_or(now, to_nanos)
+fn unused_since(certificate: &Certificate, now: UnixTime) -> UnixTime {
+    certificate.unused_since.as_ref().map_or(now, UnixTime::from)
 }
 
 fn is_issued_by_acme(certificate: &Certificate) -> bool {
@@ -196,9 +197,9 @@ fn has_acme_state(certificate: &Certificate) -> bool {
         || !certificate.stale_records.is_empty()
 }
 
-fn marked_unused(certificate: &Certificate, now: i64) -> Certificate {
+fn marked_unused(certificate: &Certificate, now: UnixTime) -> Certificate {
     let mut marked = certificate.clone();
-    marked.unused_since = Some(from_nanos(now));
+    marked.unused_since = Some(now.into());
     marked.current.take_if(|current| current.issuer() == CertificateIssuer::Secret);
     schedule::withdraw_response(&mut marked);
     marked
@@ -219,7 +220,7 @@ impl Planner<'_> {
         selected: Option<&RouteCertificate>,
     ) -> Result<(), CaError> {
         let host = certificate.host().to_owned();
-        let now = unix_nanos(self.now);
+        let now = UnixTime::from(self.now);
 
         let source = selected.cloned().unwrap_or_else(|| source::automatic(self.cluster, &host));
         let issuer = source.issuer();
@@ -263,7 +264,7 @@ impl Planner<'_> {
         let secrets = SecretPair::find(self.view, source)?;
         if certificate.current.as_ref().is_none_or(|current| current.origin != secrets.origin()) {
             let loaded = secrets.load()?;
-            secrets.check(&loaded, certificate.host(), unix_nanos(self.now))?;
+            secrets.check(&loaded, certificate.host(), UnixTime::from(self.now))?;
             certificate.current = Some(loaded);
         }
         Ok(())
@@ -275,7 +276,7 @@ impl Planner<'_> {
 fn set_problem(
     certificate: &mut Certificate,
     problem: Option<(CertificateProblem, String)>,
-    now: i64,
+    now: UnixTime,
 ) {
     let Some((problem, message)) = problem else {
         certificate.failure.take_if(|failure| failure.retry_at.is_none());
@@ -283,7 +284,9 @@ fn set_problem(
     };
 
     let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at.as_ref());
-    if problem == CertificateProblem::Secret && retry_at.is_some_and(|time| to_nanos(time) > now) {
+    if problem == CertificateProblem::Secret
+        && retry_at.is_some_and(|time| UnixTime::from(time) > now)
+    {
         return;
     }
 
@@ -296,7 +299,7 @@ fn set_problem(
 
 /// Returns whether the cluster's CA must issue the certificate, if only until the selected issuer does. A certificate that
 /// clients trust is replaced early only if the routes select the cluster's CA explicitly.
-fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: i64) -> bool {
+fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: UnixTime) -> bool {
     let Some(current) = &certificate.current else { return true };
     let is_selected = certificate.issuer() == CertificateIssuer::Cluster;
     let is_requested = is_selected && certificate.renewal_requested;
@@ -307,7 +310,7 @@ fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: 
         }
         CertificateIssuer::Secret => is_selected,
         CertificateIssuer::Auto | CertificateIssuer::Cluster => {
-            is_requested || current.renew_at.as_ref().is_none_or(|time| to_nanos(time) <= now)
+            is_requested || current.renew_at.as_ref().is_none_or(|time| UnixTime::from(time) <= now)
         }
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use swarm_acme::{AcmeError, AcmeServer, OpenOrder, Progress, RenewalId};
-use swarm_api::time::from_nanos;
 use swarm_api::{
     AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
 };
@@ -66,12 +65,12 @@ impl Attempt<'_> {
         let order = AcmeOrder {
             url,
             account_url: account.url.clone(),
-            created_at: Some(from_nanos(self.leader.clock.now_nanos())),
+            created_at: Some(self.leader.clock.now().into()),
             key_pem,
             challenge: self.settings.challenge().into(),
             ..AcmeOrder::default()
         };
-        let update = self.leader.update(&self.certificate.id, |stored| {
+        let update = self.leader.update(self.certificate.id(), |stored| {
             if stored.issuer() == CertificateIssuer::Acme {
                 schedule::end_order(stored);
                 stored.order = Some(order.clone());
@@ -125,7 +124,7 @@ impl Attempt<'_> {
     /// Verifies the certificate that the server returned, because it replaces one that works.
     fn accept(&self, chain: &str, key_pem: &str) -> Result<IssuedCertificate, AcmeError> {
         let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes()).map_err(unusable)?;
-        let now = self.leader.clock.now_nanos();
+        let now = self.leader.clock.now();
         if !covers(&parsed, self.certificate.host()) || parsed.expires_at() <= now {
             return Err(unusable("it has expired or is for another host"));
         }
@@ -153,7 +152,7 @@ impl Attempt<'_> {
         let view = self.leader.store.view();
         let settings =
             view.cluster().and_then(|cluster| Settings::find(cluster, self.certificate.host()));
-        let stored = view.get::<Certificate>(&self.certificate.id);
+        let stored = view.get::<Certificate>(self.certificate.id());
         settings.as_ref() == Some(self.settings)
             && stored.is_some_and(|stored| schedule::uses_acme(stored) && stored.order.is_some())
     }

@@ -1,7 +1,8 @@
 //! Reports failed and expiring certificates.
 
+use prost_types::Timestamp;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Certificate, CertificateIssuer, CertificateProblem, EventType};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -34,7 +35,7 @@ impl Check<View> for Certificates {
         &[CERTIFICATE_INVALID, CERTIFICATE_NOT_RENEWED, CERTIFICATE_DELAYED]
     }
 
-    fn check(&self, view: &View, now: i64, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for certificate in view.all::<Certificate>() {
             let Some(problem) = problem(certificate, now) else { continue };
             let kind = if problem.is_transient {
@@ -64,13 +65,13 @@ struct Problem {
 }
 
 /// Returns the problem of a certificate at `now`, if it has any.
-fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
+fn problem(certificate: &Certificate, now: UnixTime) -> Option<Problem> {
     if certificate.unused_since.is_some() {
         return None;
     }
 
     let current = certificate.current.as_ref()?;
-    let expires_at = from_nanos(current.expires_at());
+    let expires_at = Timestamp::from(current.expires_at());
     let is_expired = current.expires_at() <= now;
     let (key, expiry) = if is_expired {
         ("expired", Some(format!("it expired at {expires_at}")))

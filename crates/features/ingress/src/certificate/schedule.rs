@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_acme::{AcmeError, RenewalWindow};
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     AcmeAccount, Certificate, CertificateFailure, CertificateIssuer, CertificateProblem,
     IssuedCertificate, id, sanitize,
@@ -40,7 +40,7 @@ pub(super) fn issued_by<'a>(
 }
 
 /// Returns the time at which an order must be placed or resumed.
-pub(super) fn order_due_at(certificate: &Certificate, account: &AcmeAccount) -> i64 {
+pub(super) fn order_due_at(certificate: &Certificate, account: &AcmeAccount) -> UnixTime {
     let is_wanted_now = certificate.renewal_requested || certificate.order.is_some();
     let renew_at = if is_wanted_now {
         None
@@ -50,31 +50,36 @@ pub(super) fn order_due_at(certificate: &Certificate, account: &AcmeAccount) -> 
     let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at);
 
     // The backoff of a failure also delays a requested renewal.
-    [renew_at, retry_at].iter().flatten().map(to_nanos).max().unwrap_or(0)
+    [renew_at, retry_at].iter().flatten().map(UnixTime::from).max().unwrap_or(UnixTime::EPOCH)
 }
 
 /// Returns a new certificate whose renewal is due after two thirds of its lifetime.
-pub(super) fn with_renewal_time(issued: IssuedCertificate, now: i64) -> IssuedCertificate {
+pub(super) fn with_renewal_time(issued: IssuedCertificate, now: UnixTime) -> IssuedCertificate {
     let renew_at = issued.expires_at() - issued.lifetime() / 3;
-    let renew_at = Some(from_nanos(renew_at.max(now + nanos(MIN_RENEWAL_INTERVAL))));
+    let renew_at = Some(renew_at.max(now + MIN_RENEWAL_INTERVAL).into());
     IssuedCertificate { renew_at, ..issued }
 }
 
 /// Returns the renewal time within the window that the server suggests. It is the same on every leader, and differs between
 /// certificates to spread the load. A time that is already within the window is kept, because a window can move with the clock.
-pub(super) fn time_in_window(current: &IssuedCertificate, window: RenewalWindow, now: i64) -> i64 {
-    let scheduled = current.renew_at.as_ref().map_or(i64::MAX, to_nanos);
-    if (window.start..window.end).contains(&scheduled) {
+pub(super) fn time_in_window(
+    current: &IssuedCertificate,
+    window: RenewalWindow,
+    now: UnixTime,
+) -> UnixTime {
+    let scheduled = current.renew_at.as_ref().map_or(UnixTime::MAX, UnixTime::from);
+    let start = UnixTime::from_nanos(window.start);
+    if (start..UnixTime::from_nanos(window.end)).contains(&scheduled) {
         return scheduled;
     }
 
     let length = (window.end - window.start).unsigned_abs().max(1);
-    let offset = (id::stable_hash(&current.serial) % length).cast_signed();
-    let suggested = (window.start + offset).min(current.expiring_at());
+    let offset = Duration::from_nanos(id::stable_hash(&current.serial) % length);
+    let suggested = (start + offset).min(current.expiring_at());
 
     // If the server always suggests a window in the past, orders must not follow one another
     // without a pause. A renewal that was already scheduled for an earlier time is not delayed.
-    let earliest = scheduled.min(now + nanos(MIN_RENEWAL_INTERVAL));
+    let earliest = scheduled.min(now + MIN_RENEWAL_INTERVAL);
     suggested.max(earliest)
 }
 
@@ -87,7 +92,7 @@ pub(super) fn record_success(certificate: &mut Certificate, issued: IssuedCertif
 }
 
 /// Stores a failed attempt and the time of the next one.
-pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, now: i64) {
+pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, now: UnixTime) {
     if error.ends_order {
         end_order(certificate);
     }
@@ -108,17 +113,21 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
 
     certificate.failure = Some(CertificateFailure {
         attempts,
-        retry_at: Some(from_nanos(now + nanos(backoff.max(requested)))),
+        retry_at: Some((now + backoff.max(requested)).into()),
         ..new_failure(error.problem, &error.message, now)
     });
 }
 
 /// Returns a failure that is not retried until the configuration changes.
-pub(super) fn new_failure(problem: CertificateProblem, text: &str, now: i64) -> CertificateFailure {
+pub(super) fn new_failure(
+    problem: CertificateProblem,
+    text: &str,
+    now: UnixTime,
+) -> CertificateFailure {
     let mut message = sanitize::escape_single_line(text).into_owned();
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
 
-    let failed_at = Some(from_nanos(now));
+    let failed_at = Some(now.into());
     CertificateFailure { problem: problem.into(), message, attempts: 1, failed_at, retry_at: None }
 }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use prost_types::Timestamp;
 use swarm_api::certificate::{is_in_domain, is_required};
 use swarm_api::route::effective_routes;
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{CertificateIssuer, Cluster, IssuedCertificate, RouteCertificate, Secret, Service};
 use swarm_ca::CaError;
 use swarm_ca::http::{covers, parse_certificate};
@@ -134,7 +134,7 @@ impl<'a> SecretPair<'a> {
         &self,
         loaded: &IssuedCertificate,
         host: &str,
-        now: i64,
+        now: UnixTime,
     ) -> Result<(), SecretError> {
         let source = if !covers(loaded, host) {
             let host = host.to_owned();
@@ -146,8 +146,8 @@ impl<'a> SecretPair<'a> {
                 }
             }
         } else if loaded.expires_at() <= now {
-            Unacceptable::Expired(from_nanos(loaded.expires_at()))
-        } else if let Some(start) = loaded.not_before.filter(|start| to_nanos(start) > now) {
+            Unacceptable::Expired(loaded.expires_at().into())
+        } else if let Some(start) = loaded.not_before.filter(|start| UnixTime::from(start) > now) {
             Unacceptable::NotYetValid(start)
         } else {
             return Ok(());

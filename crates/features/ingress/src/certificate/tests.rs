@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_acme::{AcmeError, RenewalWindow};
-use swarm_api::time::{from_nanos, nanos, unix_nanos};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_ca::http::HttpAuthority;
 use swarm_dispatcher::{AssignmentKey, node_assignments};
@@ -56,7 +57,7 @@ impl World {
         &self,
         change: impl Fn(&mut Transaction) -> Result<(), ApiError> + Sync,
     ) -> Result<(), ApiError> {
-        let now = unix_nanos(self.now);
+        let now = UnixTime::from(self.now);
         self.store.transact(now, |tx| change(tx).and_then(|()| check_writes(tx, now))).await?;
         while inventory::pass(&self.store, self.now).await? {}
         Ok(())
@@ -75,7 +76,7 @@ impl World {
     }
 
     async fn remove_route(&self) {
-        self.write(|tx| Ok(tx.remove::<Service>("web")?)).await.unwrap();
+        self.write(|tx| Ok(tx.remove::<Service>(Id::new("web"))?)).await.unwrap();
     }
 
     /// Replaces the secret with a certificate for `host`, and returns its serial number.
@@ -87,7 +88,7 @@ impl World {
         let secret = Secret { id: id::random_id(), spec, ..Secret::default() };
         let replace = self.write(|tx| {
             if let Some(id) = tx.view().by_name::<Secret>("tls").map(|old| old.id.clone()) {
-                tx.remove::<Secret>(&id)?;
+                tx.remove::<Secret>(Id::new(&id))?;
             }
             Ok(tx.create(secret.clone())?)
         });
@@ -103,7 +104,7 @@ impl World {
     }
 
     fn is_assigned(&self) -> bool {
-        let assignments = node_assignments(&self.store.view(), "n1");
+        let assignments = node_assignments(&self.store.view(), Id::new("n1"));
         assignments.keys().any(|key| matches!(key, AssignmentKey::Certificate(_)))
     }
 }
@@ -128,7 +129,7 @@ async fn acme_state_survives_redeployment_until_retention_ends() {
     let mut world = World::new(acme_cluster()).await;
     world.add_route(None).await.unwrap();
     let mut certificate = world.certificate().unwrap();
-    let now = unix_nanos(world.now);
+    let now = UnixTime::from(world.now);
     assert_eq!(certificate.state(now), CertificateState::Pending);
     let error = AcmeError::new(CertificateProblem::Connection, "timeout");
     schedule::record_failure(&mut certificate, &error, now);
@@ -152,7 +153,7 @@ async fn acme_state_survives_redeployment_until_retention_ends() {
 async fn backoff_survives_another_issuer() {
     let world = World::new(acme_cluster()).await;
     world.add_route(None).await.unwrap();
-    let (mut failed, now) = (world.certificate().unwrap(), unix_nanos(world.now));
+    let (mut failed, now) = (world.certificate().unwrap(), UnixTime::from(world.now));
     let error = AcmeError::new(CertificateProblem::RateLimited, "too many orders");
     schedule::record_failure(&mut failed, &error, now);
     world.write(|tx| Ok(tx.update(failed.clone())?)).await.unwrap();
@@ -169,17 +170,20 @@ async fn backoff_survives_another_issuer() {
 #[tokio::test]
 async fn hosts_without_certificate_do_not_evict_retained_one() {
     let world = World::new(acme_cluster()).await;
-    let (issuer, now) = (CertificateIssuer::Acme.into(), unix_nanos(world.now));
-    let unused = |name: &str, since| Certificate {
+    let (issuer, now) = (CertificateIssuer::Acme.into(), UnixTime::from(world.now));
+    let unused = |name: &str, since: UnixTime| Certificate {
         id: id::random_id(),
         annotations: named(name),
         source: Some(RouteCertificate { issuer, ..Default::default() }),
-        unused_since: Some(from_nanos(since)),
+        unused_since: Some(since.into()),
         ..Certificate::default()
     };
     let current = Some(IssuedCertificate { issuer, ..Default::default() });
     let create = world.write(|tx| {
-        tx.create(Certificate { current: current.clone(), ..unused(HOST, now - 1) })?;
+        tx.create(Certificate {
+            current: current.clone(),
+            ..unused(HOST, now - Duration::from_nanos(1))
+        })?;
         let mut others = (0..inventory::MAX_UNUSED).map(|n| unused(&format!("{n}.test"), now));
         Ok(others.try_for_each(|other| tx.create(other))?)
     });
@@ -205,7 +209,7 @@ async fn secret_is_validated_and_followed() {
     assert_eq!(world.current().serial, serial);
     assert!(!world.current().chain_pem.contains("PRIVATE KEY"));
     world.advance(80 * DAY).await;
-    let problems = Certificates.problems(&world.store.view(), unix_nanos(world.now));
+    let problems = Certificates.problems(&world.store.view(), UnixTime::from(world.now));
     assert!(problems[0].cause.starts_with("it expires at"), "{problems:?}");
 }
 
@@ -232,9 +236,13 @@ fn backoff_grows_and_respects_retry_after() {
     let order = Some(AcmeOrder { record, ..Default::default() });
     let mut certificate = Certificate { order, ..Default::default() };
     let mut fail = |error: &AcmeError| {
-        schedule::record_failure(&mut certificate, error, 0);
+        schedule::record_failure(&mut certificate, error, UnixTime::EPOCH);
         let due_at = schedule::order_due_at(&certificate, &AcmeAccount::default());
-        (due_at / 1_000_000_000, certificate.order.is_some(), certificate.stale_records.len())
+        (
+            due_at.as_nanos() / 1_000_000_000,
+            certificate.order.is_some(),
+            certificate.stale_records.len(),
+        )
     };
     let limited = AcmeError::new(CertificateProblem::RateLimited, "");
     let invalid = AcmeError::new(CertificateProblem::Dns, "").ending_order();
@@ -247,16 +255,24 @@ fn backoff_grows_and_respects_retry_after() {
 
 #[test]
 fn renewal_follows_window_within_bounds() {
-    let day = nanos(DAY);
-    let issued = IssuedCertificate { not_after: Some(from_nanos(90 * day)), ..Default::default() };
-    let current = schedule::with_renewal_time(issued, 0);
-    assert_eq!(current.renew_at, Some(from_nanos(60 * day)));
-    let time = |start: i64, end: i64| {
-        let window = RenewalWindow { start: start * day, end: end * day, retry_after: None };
-        schedule::time_in_window(&current, window, 10 * day)
+    let day = |days: u32| UnixTime::EPOCH + days * DAY;
+    let issued = IssuedCertificate { not_after: Some(day(90).into()), ..Default::default() };
+    let current = schedule::with_renewal_time(issued, day(0));
+    assert_eq!(current.renew_at, Some(day(60).into()));
+    let time = |start, end| {
+        let window = RenewalWindow {
+            start: day(start).as_nanos(),
+            end: day(end).as_nanos(),
+            retry_after: None,
+        };
+        schedule::time_in_window(&current, window, day(10))
     };
-    assert!((20 * day..21 * day).contains(&time(20, 21)));
-    assert_eq!(time(59, 62), 60 * day, "a time within the window should not move");
-    assert_eq!(time(1, 2), 10 * day + 60_000_000_000, "a past window should renew promptly");
-    assert_eq!(time(100, 101), 75 * day, "a window must not delay the renewal until the expiry");
+    assert!((day(20)..day(21)).contains(&time(20, 21)));
+    assert_eq!(time(59, 62), day(60), "a time within the window should not move");
+    assert_eq!(
+        time(1, 2),
+        day(10) + Duration::from_secs(60),
+        "a past window should renew promptly"
+    );
+    assert_eq!(time(100, 101), day(75), "a window must not delay the renewal until the expiry");
 }

@@ -1,5 +1,6 @@
 //! Reports the routes that cannot serve requests.
 
+use swarm_api::time::UnixTime;
 use swarm_api::{RouteState, RouteStatus, Service};
 use swarm_control::service::problems::SERVICE_DEGRADED;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -24,7 +25,7 @@ impl Check<View> for Routes {
         &[ROUTE_WITHOUT_ENDPOINTS, ROUTE_DISABLED, NO_HTTP_PROXY]
     }
 
-    fn check(&self, view: &View, now: i64, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         let inspector = Inspector::new(view);
         for service in view.all::<Service>() {
             for status in inspector.statuses(service, now, false) {

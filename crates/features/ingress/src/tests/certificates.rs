@@ -1,7 +1,10 @@
 //! Tests of the handlers for certificates and DNS providers.
 
+use std::time::Duration;
+
 use prost::Message;
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 
 use super::*;
 
@@ -10,7 +13,7 @@ const SECRET: &str = "hunter2";
 async fn add_certificate(context: &ControlContext, problem: CertificateProblem) -> Certificate {
     let response = ChallengeAssignment { key_pem: SECRET.into(), ..Default::default() };
     let (key_pem, response) = (SECRET.to_owned(), Some(response));
-    let retry_at = Some(from_nanos(context.clock.now_nanos() + 59_500_000_000));
+    let retry_at = Some((context.clock.now() + Duration::from_millis(59_500)).into());
     let issuer = CertificateIssuer::Acme.into();
     let certificate = Certificate {
         source: Some(RouteCertificate { issuer, ..Default::default() }),
@@ -25,7 +28,7 @@ async fn add_certificate(context: &ControlContext, problem: CertificateProblem) 
         }),
         ..Certificate::default()
     };
-    context.store.transact(0, |tx| tx.create(certificate.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(certificate.clone())).await.unwrap();
     certificate
 }
 
@@ -41,9 +44,9 @@ async fn renew(context: &ControlContext) -> Result<RenewRouteCertificateResponse
     crate::certificate::handlers::renew(context, request).await
 }
 
-fn retry_at(context: &ControlContext) -> Option<i64> {
+fn retry_at(context: &ControlContext) -> Option<UnixTime> {
     let view = context.store.view();
-    view.get::<Certificate>("id1")?.failure.as_ref()?.retry_at.as_ref().map(to_nanos)
+    view.get::<Certificate>(Id::new("id1"))?.failure.as_ref()?.retry_at.as_ref().map(UnixTime::from)
 }
 
 #[tokio::test]

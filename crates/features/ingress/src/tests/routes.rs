@@ -1,6 +1,7 @@
 //! Admission of HTTP routes.
 
 use swarm_api::route::effective_routes;
+use swarm_api::time::UnixTime;
 use swarm_problem::Check;
 use swarm_spec::route::parse;
 
@@ -155,7 +156,7 @@ async fn route_follows_the_versions_of_its_secret() {
 async fn operator_cannot_replace_the_certificate_of_another_stack() {
     let (root, operator) = root_and_operator(&["shop"]).await;
     let pem = || {
-        let now = root.clock.now();
+        let now = root.clock.system_time();
         let authority = swarm_ca::http::HttpAuthority::generate("other", now).unwrap();
         let issued = authority.issue("*.a.test", now).unwrap();
         issued.chain_pem + &issued.key_pem
@@ -309,7 +310,7 @@ async fn labels_are_translated_atomically_and_follow_shared_middleware() {
     let is_disabled = || routes_of(&root, "blog_web")[0].disabled_reason().is_some();
     assert!(is_disabled());
     assert_contains(
-        &route_status::problems::Routes.problems(&root.store.view(), 0)[0].cause,
+        &route_status::problems::Routes.problems(&root.store.view(), UnixTime::EPOCH)[0].cause,
         "disabled",
     );
 

@@ -1,5 +1,6 @@
 //! Reports the services whose last check for a new image failed.
 
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, Service};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -18,7 +19,7 @@ impl Check<View> for ImageUpdates {
         &[AUTO_UPDATE_FAILED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             if let Some((cause, remedy)) = failure(service) {
                 report.add(&AUTO_UPDATE_FAILED, Object::of(service), cause, remedy);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     AuditEvent, Cluster, Node, RegistryCollection, RegistryGarbage, RegistryRetention, sanitize,
 };
@@ -57,13 +58,13 @@ async fn record(
     context: &ControlContext,
     result: Result<&RegistryGarbage, &ApiError>,
 ) -> Result<(), ApiError> {
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let write = context.store.transact(now, |tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let retention = cluster.registry_retention.get_or_insert_default();
         let last = retention.last_collection.get_or_insert_default();
 
-        last.finished_at = Some(from_nanos(now));
+        last.finished_at = Some(now.into());
         match result {
             Ok(garbage) => {
                 last.error.clear();
@@ -82,16 +83,17 @@ async fn record(
     write.await
 }
 
-/// Returns when the next scheduled collection is due, in nanoseconds since the Unix epoch.
-pub(crate) fn next_due(retention: &RegistryRetention) -> Option<i64> {
+/// Returns when the next scheduled collection is due.
+pub(crate) fn next_due(retention: &RegistryRetention) -> Option<UnixTime> {
     let period = retention.period()?;
-    let since = retention.scheduled_since.as_ref().map_or(0, to_nanos);
+    let since = retention.scheduled_since.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
     let last = retention.last_collection.as_ref();
-    let finished_at = last.and_then(|last| last.finished_at.as_ref()).map_or(0, to_nanos);
+    let finished_at =
+        last.and_then(|last| last.finished_at.as_ref()).map_or(UnixTime::EPOCH, UnixTime::from);
 
     let has_failed = finished_at > since && last.is_some_and(|last| !last.error.is_empty());
     let delay = if has_failed { period.min(RETRY_DELAY) } else { period };
-    Some(since.max(finished_at).saturating_add(nanos(delay)))
+    Some(since.max(finished_at) + delay)
 }
 
 /// Returns the retention settings if the registry exists.
@@ -115,9 +117,10 @@ pub(crate) struct GarbageCollector {
 impl GarbageCollector {
     fn audit(&self, garbage: &RegistryGarbage) {
         let view = self.context.store.view();
-        let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
+        let node =
+            view.get::<Node>(Id::new(&self.node_id)).map_or(&*self.node_id, Node::trusted_name);
         self.recorder.record(AuditEvent {
-            timestamp: Some(from_nanos(self.context.clock.now_nanos())),
+            timestamp: Some(self.context.clock.now().into()),
             user: "system:registry-gc".into(),
             action: "collect_registry_garbage".into(),
             object: format!("registry (images removed: {})", garbage.removed.len()),
@@ -130,7 +133,7 @@ impl GarbageCollector {
 
 impl Controller for GarbageCollector {
     /// See [`next_due`].
-    type Input = i64;
+    type Input = UnixTime;
     const NAME: &'static str = "registry-gc";
     const TIMEOUT: Duration = Duration::from_secs(6 * 3600);
     const MIN_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -140,14 +143,14 @@ impl Controller for GarbageCollector {
         change.object::<Cluster>().is_some()
     }
 
-    fn inputs(&self, view: &View) -> Jobs<i64> {
+    fn inputs(&self, view: &View) -> Jobs<UnixTime> {
         Jobs::with_input(active_retention(view).and_then(next_due))
     }
 
-    async fn run(&self, _: &str, due: i64) -> Result<Next, JobError> {
-        let remaining = due - self.context.clock.now_nanos();
-        if remaining > 0 {
-            return Ok(Next::after(Duration::from_nanos(remaining.unsigned_abs())));
+    async fn run(&self, _: &str, due: UnixTime) -> Result<Next, JobError> {
+        let remaining = due.saturating_duration_since(self.context.clock.now());
+        if !remaining.is_zero() {
+            return Ok(Next::after(remaining));
         }
 
         match run(&self.context, &*self.storage, false).await {

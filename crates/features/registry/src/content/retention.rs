@@ -79,13 +79,13 @@ async fn update(
     context: &ControlContext,
     change: impl Fn(&mut RegistryRetention, &[String]) -> Result<(), ApiError> + Send + Sync,
 ) -> Result<RetentionResponse, ApiError> {
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let write = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let mut retention = cluster.registry_retention.take().unwrap_or_default();
         // If this change enables the schedule, its first period starts now.
         if retention.period().is_none() {
-            retention.scheduled_since = Some(time::from_nanos(now));
+            retention.scheduled_since = Some(now.into());
         }
 
         change(&mut retention, super::hosts(&cluster))?;

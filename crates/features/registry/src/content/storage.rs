@@ -120,9 +120,9 @@ fn find_task(view: &View) -> Result<(&Task, &Node), ApiError> {
         view.by_name::<Service>(REGISTRY_NAME).filter(|service| is_system(service.labels()));
     let reachable = service
         .into_iter()
-        .flat_map(|service| view.tasks_by_service(&service.id))
+        .flat_map(|service| view.tasks_by_service(service.id()))
         .filter(|task| task.state() == TaskState::Running && task.should_run())
-        .filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)))
+        .filter_map(|task| Some((task, view.node_of(task)?)))
         .filter(|(_, node)| node.state() != NodeState::NodeDown);
 
     reachable.min_by_key(|&(task, _)| &task.id).ok_or_else(|| {

@@ -45,7 +45,7 @@ pub(crate) struct Observed {
 impl Observed {
     fn new(view: &View, service_name: &str) -> Self {
         let service = view.by_name::<Service>(service_name).map(|service| {
-            let tasks = view.tasks_by_service(&service.id);
+            let tasks = view.tasks_by_service(service.id());
             (service.meta, tasks.filter(|task| !task.is_terminal()).count())
         });
         Self { manager_names: hosts::manager_names(view), service }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_ca::http::{HttpAuthority, parse_certificate};
 use swarm_ca::registry::{VALIDITY, generate_authority, issue_certificate};
@@ -104,7 +106,7 @@ impl<'a> Instance<'a> {
     }
 
     fn secret<'v>(&self, view: &'v View, file: &str) -> Option<&'v SecretSpec> {
-        view.get::<Secret>(self.state.secret_ids.get(file)?)?.spec.as_ref()
+        view.get::<Secret>(Id::new(self.state.secret_ids.get(file)?))?.spec.as_ref()
     }
 
     /// Creates the secret for `file` unless it exists.
@@ -165,12 +167,12 @@ impl<'a> Instance<'a> {
 
     /// Returns the current server certificate if it has exactly `names` and is not due for renewal.
     fn usable_certificate(&self, view: &View, names: &[String]) -> Option<IssuedCertificate> {
-        let renew_by = self.context.clock.now_nanos().saturating_add(time::nanos(RENEW_BEFORE));
+        let renew_by = self.context.clock.now() + RENEW_BEFORE;
         let secret = self.secret(view, files::CERTIFICATE)?;
         let certificate = parse_certificate(&secret.data, &secret.data).ok()?;
 
         let has_names = hosts::canonical(&certificate.names) == hosts::canonical(names);
-        let expires_at = time::to_nanos(certificate.not_after.as_ref()?);
+        let expires_at = UnixTime::from(certificate.not_after.as_ref()?);
         (has_names && expires_at > renew_by).then_some(certificate)
     }
 
@@ -180,7 +182,7 @@ impl<'a> Instance<'a> {
         tx: &mut Transaction,
         names: Vec<String>,
     ) -> Result<IssuedCertificate, ApiError> {
-        let now = self.context.clock.now();
+        let now = self.context.clock.system_time();
         if self.state.ca_key_pem.is_empty() {
             let authority = generate_authority(self.name, now).map_err(internal)?;
             self.trusted_pem().clone_from(&authority.certificate_pem);
@@ -214,7 +216,7 @@ impl<'a> Instance<'a> {
             let desired = Service { id: id::random_id(), spec: Some(spec), ..Service::default() };
             let desired = declarative::validate(desired)?;
             let applied = ServiceApplier::new(self.context).apply(tx, desired)?;
-            ports::check_conflicts(&before, tx.view(), &applied.id)?;
+            ports::check_conflicts(&before, tx.view(), Id::new(&applied.id))?;
         }
 
         self.state.spec.clone_from(&tx.view().resolve::<Service>(self.name)?.spec);
@@ -224,15 +226,16 @@ impl<'a> Instance<'a> {
     /// Removes the replaced secrets that are no longer in use.
     fn remove_replaced_secrets(&self, tx: &mut Transaction) -> Result<(), ApiError> {
         let view = tx.view().clone();
-        let tasks = view.tasks_by_service(&view.resolve::<Service>(self.name)?.id);
+        let tasks = view.tasks_by_service(view.resolve::<Service>(self.name)?.id());
         let containers = tasks.filter(|task| !task.is_terminal()).filter_map(Task::container);
         let mounted: Vec<&str> = containers.flat_map(ContainerSpec::file_ids).collect();
 
         for id in secret_ids(&view, self.name) {
             let is_current = self.state.secret_ids.values().any(|current| current == id);
-            let is_used = mounted.contains(&id) || !Secret::services_using(&view, id).is_empty();
+            let is_used =
+                mounted.contains(&id) || !Secret::services_using(&view, Id::new(id)).is_empty();
             if !is_current && !is_used {
-                tx.remove::<Secret>(id)?;
+                tx.remove::<Secret>(Id::new(id))?;
             }
         }
         Ok(())

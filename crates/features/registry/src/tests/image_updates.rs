@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::audit::Recorder;
+use swarm_api::time::UnixTime;
 use swarm_control::image_query::ImageQuery;
 use swarm_control::write::ImageAdmission;
 use swarm_controller::Controller as _;
@@ -95,7 +96,7 @@ async fn roll_back_service(context: &ControlContext) {
     service::update(context, request).await.unwrap();
     let mut web = stored::<Service>(context, "shop_web");
     web.update_status.as_mut().unwrap().set_state(UpdateState::RollbackCompleted);
-    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(web.clone())).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,9 +155,13 @@ async fn failed_check_is_reported_until_one_succeeds() {
     let context = test_context().await;
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
     assert_eq!(check(&context, &[]).await, pinned("1", 'a'));
-    assert!(ImageUpdates.problems(&context.store.view(), 0)[0].cause.ends_with("manifest unknown"));
+    assert!(
+        ImageUpdates.problems(&context.store.view(), UnixTime::EPOCH)[0]
+            .cause
+            .ends_with("manifest unknown")
+    );
     check(&context, &[("1", 'a')]).await;
-    assert!(ImageUpdates.problems(&context.store.view(), 0).is_empty());
+    assert!(ImageUpdates.problems(&context.store.view(), UnixTime::EPOCH).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +170,7 @@ async fn failed_check_replaces_the_earlier_cause() {
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
     let mut web = stored::<Service>(&context, "shop_web");
     web.auto_update_status.get_or_insert_default().error = "timed out".into();
-    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(web.clone())).await.unwrap();
 
     check(&context, &[]).await;
     let status = stored::<Service>(&context, "shop_web").auto_update_status.unwrap();
@@ -178,7 +183,7 @@ async fn operator_restrictions_apply_to_the_new_image() {
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
     let mut web = stored::<Service>(&context, "shop_web");
     web.image_access.insert(pinned("1", 'a'), ImageAccess::Registry.into());
-    context.store.transact(0, |tx| tx.update(web.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(web.clone())).await.unwrap();
     let image = check(&context, &[("1", 'b')]).await;
     let access = stored::<Service>(&context, "shop_web").image_access[&image];
     assert_eq!(access, i32::from(ImageAccess::Registry));
@@ -203,13 +208,13 @@ async fn unsigned_image_is_reported_and_deployed_once_it_is_signed() {
     let rule = TrustRule { prefix: "*".into(), keys: vec!["release".into()], ..Default::default() };
     let mut cluster = context.store.view().cluster().cloned().unwrap();
     cluster.trust_policy = Some(TrustPolicy { rules: vec![rule], ..Default::default() });
-    context.store.transact(0, |tx| tx.update(cluster.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
 
     deploy(context, following("digest", pinned("1", 'a'))).await.unwrap();
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'a'));
-    let problem = ImageUpdates.problems(&context.store.view(), 0).remove(0).cause;
+    let problem = ImageUpdates.problems(&context.store.view(), UnixTime::EPOCH).remove(0).cause;
     assert!(problem.starts_with("cannot deploy the new image: image app:1@sha256:c"), "{problem}");
     context.write_checks.set_admission(SignedImage(pinned("1", 'c')));
     assert_eq!(check(context, &[("1", 'c')]).await, pinned("1", 'c'));
-    assert!(ImageUpdates.problems(&context.store.view(), 0).is_empty());
+    assert!(ImageUpdates.problems(&context.store.view(), UnixTime::EPOCH).is_empty());
 }

@@ -1,6 +1,6 @@
 //! Retention settings of the cluster registry, and the images that are in use.
 
-use swarm_api::time::{from_nanos, nanos, to_proto};
+use swarm_api::time::{UnixTime, to_proto};
 
 use super::*;
 use crate::content::collection::next_due;
@@ -50,7 +50,7 @@ async fn services_tasks_and_revisions_use_images() {
         tx.create(task("t2", "m1:5000/exited", TaskState::Shutdown))?;
         Ok::<_, StoreError>(())
     };
-    context.store.transact(0, write).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, write).await.unwrap();
     let uses = uses::collect(&context.store.view(), &["m1:5000/scanned".into()]);
     let mut repositories: Vec<_> =
         uses.iter().flat_map(|u| &u.image).map(|i| &i.repository).collect();
@@ -93,7 +93,7 @@ async fn rules_are_validated_and_replaced_by_prefix() {
     set("shop/", 1, "v*").await.unwrap();
     let stored = set("shop", 2, "v*").await.unwrap().retention.unwrap();
     assert_eq!(stored.rules.iter().map(|rule| rule.keep_last).collect::<Vec<_>>(), [2]);
-    assert_eq!(next_due(&stored), Some(context.clock.now_nanos() + nanos(24 * HOUR)));
+    assert_eq!(next_due(&stored), Some(context.clock.now() + 24 * HOUR));
     let request = RemoveRetentionRuleRequest { prefix: "shop".into() };
     let stored = retention::remove_rule(&context, request.clone()).await.unwrap().retention;
     assert_eq!(next_due(&stored.unwrap()), None);
@@ -103,12 +103,12 @@ async fn rules_are_validated_and_replaced_by_prefix() {
 #[test]
 fn failed_collection_is_retried_before_next_interval() {
     let due = |interval, error: &str| {
-        let finished_at = Some(from_nanos(nanos(HOUR)));
+        let finished_at = Some((UnixTime::EPOCH + HOUR).into());
         let last = RegistryCollection { finished_at, error: error.into(), ..Default::default() };
         let (interval, last_collection) = (Some(to_proto(interval)), Some(last));
         next_due(&RegistryRetention { interval, last_collection, ..Default::default() })
     };
-    assert_eq!(due(HOUR, ""), Some(nanos(2 * HOUR)));
-    assert_eq!(due(HOUR, "timeout"), Some(nanos(HOUR + HOUR / 6)));
+    assert_eq!(due(HOUR, ""), Some(UnixTime::EPOCH + 2 * HOUR));
+    assert_eq!(due(HOUR, "timeout"), Some(UnixTime::EPOCH + HOUR + HOUR / 6));
     assert_eq!(due(Duration::ZERO, "timeout"), None);
 }

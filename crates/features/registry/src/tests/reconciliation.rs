@@ -1,5 +1,7 @@
 //! Reconciliation of the cluster registry and the caches.
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_ca::http::parse_certificate;
 
 use super::*;
@@ -37,7 +39,7 @@ async fn write(
     context: &ControlContext,
     change: impl FnMut(&mut Transaction) -> Result<(), StoreError> + Send,
 ) {
-    context.store.transact(0, change).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, change).await.unwrap();
 }
 
 async fn add_manager(context: &ControlContext, hostname: &str) {
@@ -77,7 +79,7 @@ fn served(context: &ControlContext) -> IssuedCertificate {
     let (view, spec) = (context.store.view(), spec(context));
     let mut secrets = spec.container().unwrap().secrets.iter();
     let secret = secrets.find(|s| s.file.as_ref().unwrap().name == "registry.pem").unwrap();
-    let data = &view.get::<Secret>(&secret.secret_id).unwrap().spec.as_ref().unwrap().data;
+    let data = &view.get::<Secret>(secret.secret_id()).unwrap().spec.as_ref().unwrap().data;
     parse_certificate(data, data).unwrap()
 }
 
@@ -107,7 +109,7 @@ async fn certificate_follows_managers_under_same_ca() {
     assert_eq!(stored(&context).certificate_pem, first.certificate_pem);
     assert_eq!(stored(&context).auth, first.auth);
     assert_eq!(secret_names(&context).len(), 4, "the running task keeps its certificate");
-    write(&context, |tx| tx.remove::<Task>("t1")).await;
+    write(&context, |tx| tx.remove::<Task>(Id::new("t1"))).await;
     reconcile(&context).await;
     assert_eq!(secret_names(&context), ["registry.pem-2", "registry.users", "registry.yml"]);
 }
@@ -128,12 +130,12 @@ async fn keeps_name_of_former_manager_only_while_in_use() {
     write(&context, |tx| {
         tx.create(Service { id: "web".into(), spec: spec.clone(), ..Service::default() })?;
         tx.update(cluster.clone())?;
-        ["m1", "m2", "m3"].into_iter().try_for_each(|id| tx.remove::<Node>(id))
+        ["m1", "m2", "m3"].into_iter().try_for_each(|id| tx.remove::<Node>(Id::new(id)))
     })
     .await;
     reconcile(&context).await;
     assert_eq!(stored(&context).hosts[2..], ["m1:5000", "m2:5000"]);
-    write(&context, |tx| tx.remove::<Service>("web")).await;
+    write(&context, |tx| tx.remove::<Service>(Id::new("web"))).await;
     reconcile(&context).await;
     assert_eq!(served(&context).names, ["localhost", "127.0.0.1", "m2"]);
 }
@@ -142,7 +144,8 @@ async fn keeps_name_of_former_manager_only_while_in_use() {
 async fn renews_certificate_before_expiry() {
     let mut context = test_context().await;
     create(&context, &[]).await.unwrap();
-    let (start, first, registry) = (context.clock.now(), served(&context), stored(&context));
+    let (start, first, registry) =
+        (context.clock.system_time(), served(&context), stored(&context));
     for (days, is_renewed) in [(480, false), (490, true)] {
         context.clock = Clock::new(move || start + days * DAY);
         reconcile(&context).await;

@@ -62,7 +62,7 @@ impl Review {
         &self,
         store: &Store,
         clock: &Clock,
-        request_id: &str,
+        request_id: Option<&str>,
         body: TransactionBody<'_>,
     ) -> Result<(), ApiError> {
         let respond_at = Instant::now() + RESPONSE_TIME;
@@ -78,7 +78,7 @@ impl Review {
             }
 
             let result = store
-                .transact_idempotent(clock.now_nanos(), request_id, |tx| {
+                .transact_idempotent(clock.now(), request_id, |tx| {
                     self.run_body(&mut *body, tx, &mut state)
                 })
                 .await;
@@ -202,7 +202,7 @@ impl ImageAdmission for Review {
         &'a self,
         store: &'a Store,
         clock: &'a Clock,
-        request_id: &'a str,
+        request_id: Option<&'a str>,
         body: TransactionBody<'a>,
     ) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(self.commit(store, clock, request_id, body))
@@ -243,7 +243,7 @@ impl ImageAdmission for Review {
         };
 
         // A stopped service that resumes a canary release also starts tasks of its stable version.
-        let was_stopped = view.get::<Service>(&service.id).is_some_and(Service::is_stopped);
+        let was_stopped = view.get::<Service>(service.id()).is_some_and(Service::is_stopped);
         let mut starting_images = images(service.spec.as_ref());
         if was_stopped && service.canary.is_some() {
             starting_images.extend(images(service.previous_spec.as_ref()));

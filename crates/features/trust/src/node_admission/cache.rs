@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use prost::Message;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{EvidenceCache, ImageEvidence};
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -65,7 +65,8 @@ fn evict_if_full(cache: &mut EvidenceCache) {
     if cache.entries.len() < MAX_ENTRIES {
         return;
     }
-    let oldest = cache.entries.iter().min_by_key(|(_, e)| e.verified_at.as_ref().map(to_nanos));
+    let oldest =
+        cache.entries.iter().min_by_key(|(_, e)| e.verified_at.as_ref().map(UnixTime::from));
     if let Some(key) = oldest.map(|(key, _)| key.clone()) {
         cache.entries.remove(&key);
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::scanner::NOT_SET_UP;
-use swarm_api::{Cluster, ScanDatabase, ScannerConfig, time};
+use swarm_api::time::UnixTime;
+use swarm_api::{Cluster, ScanDatabase, ScannerConfig};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, View};
@@ -35,7 +36,7 @@ impl ClusterScanner {
         }
 
         let download = self.download(&config).await;
-        let now = self.clock.now_nanos();
+        let now = self.clock.now();
 
         let database = store
             .transact(now, |tx| {
@@ -78,8 +79,8 @@ impl ClusterScanner {
 }
 
 /// Stores the outcome of an update. A download never replaces a newer database, which may have been imported concurrently.
-fn record(config: &mut ScannerConfig, download: &Download, now: i64) {
-    config.update_checked_at = Some(time::from_nanos(now));
+fn record(config: &mut ScannerConfig, download: &Download, now: UnixTime) {
+    config.update_checked_at = Some(now.into());
     config.update_error = match download {
         Ok(_) => String::new(),
         Err(error) => error.to_string(),
@@ -92,16 +93,17 @@ fn record(config: &mut ScannerConfig, download: &Download, now: i64) {
     }
 }
 
-fn built_at(database: &ScanDatabase) -> Option<i64> {
-    database.built_at.as_ref().map(time::to_nanos)
+fn built_at(database: &ScanDatabase) -> Option<UnixTime> {
+    database.built_at.as_ref().map(UnixTime::from)
 }
 
 /// Returns the time until the next update.
-fn time_until_due(config: &ScannerConfig, now: i64) -> Duration {
+fn time_until_due(config: &ScannerConfig, now: UnixTime) -> Duration {
     let Some(checked_at) = &config.update_checked_at else { return Duration::ZERO };
-    let elapsed = now.saturating_sub(time::to_nanos(checked_at)).unsigned_abs();
+    let checked_at = UnixTime::from(checked_at);
+    let elapsed = now.max(checked_at).saturating_duration_since(now.min(checked_at));
     let interval = if config.update_error.is_empty() { UPDATE_INTERVAL } else { RETRY_DELAY };
-    interval.saturating_sub(Duration::from_nanos(elapsed))
+    interval.saturating_sub(elapsed)
 }
 
 impl Controller for ClusterScanner {
@@ -123,7 +125,7 @@ impl Controller for ClusterScanner {
 
     async fn run(&self, _: &str, _: String) -> Result<Next, JobError> {
         let config = stored_config(&self.replica.store().view()).cloned().unwrap_or_default();
-        let remaining = time_until_due(&config, self.clock.now_nanos());
+        let remaining = time_until_due(&config, self.clock.now());
         if !remaining.is_zero() {
             // An update on request may fail in the meantime, and is then retried earlier.
             return Ok(Next::after(remaining.min(RETRY_DELAY)));
@@ -146,32 +148,35 @@ impl Controller for ClusterScanner {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::time::UnixTime;
+
     use super::*;
 
     fn built(nanos: i64) -> ScanDatabase {
-        ScanDatabase { built_at: Some(time::from_nanos(nanos)), ..Default::default() }
+        ScanDatabase { built_at: Some(UnixTime::from_nanos(nanos).into()), ..Default::default() }
     }
 
     #[test]
     fn updates_daily_and_retries_hourly() {
-        let (mut config, hour) = (ScannerConfig::default(), time::nanos(RETRY_DELAY));
-        assert_eq!(time_until_due(&config, 0), Duration::ZERO);
-        record(&mut config, &Ok(Some(built(2))), 0);
-        assert_eq!(time_until_due(&config, hour), UPDATE_INTERVAL - RETRY_DELAY);
-        assert_eq!(time_until_due(&config, 25 * hour), Duration::ZERO);
-        record(&mut config, &Err("no route to host".into()), 25 * hour);
-        assert_eq!(time_until_due(&config, 25 * hour), RETRY_DELAY);
+        let mut config = ScannerConfig::default();
+        let hour = |hours: u32| UnixTime::EPOCH + hours * RETRY_DELAY;
+        assert_eq!(time_until_due(&config, UnixTime::EPOCH), Duration::ZERO);
+        record(&mut config, &Ok(Some(built(2))), UnixTime::EPOCH);
+        assert_eq!(time_until_due(&config, hour(1)), UPDATE_INTERVAL - RETRY_DELAY);
+        assert_eq!(time_until_due(&config, hour(25)), Duration::ZERO);
+        record(&mut config, &Err("no route to host".into()), hour(25));
+        assert_eq!(time_until_due(&config, hour(25)), RETRY_DELAY);
         assert_eq!(config.database, Some(built(2)));
-        record(&mut config, &Ok(None), 26 * hour);
+        record(&mut config, &Ok(None), hour(26));
         assert_eq!(config.update_error, "");
     }
 
     #[test]
     fn download_does_not_replace_newer_database() {
         let mut config = ScannerConfig { database: Some(built(2)), ..Default::default() };
-        record(&mut config, &Ok(Some(built(1))), 0);
+        record(&mut config, &Ok(Some(built(1))), UnixTime::EPOCH);
         assert_eq!(config.database, Some(built(2)));
-        record(&mut config, &Ok(Some(built(3))), 0);
+        record(&mut config, &Ok(Some(built(3))), UnixTime::EPOCH);
         assert_eq!(config.database, Some(built(3)));
     }
 }

@@ -2,6 +2,7 @@
 
 mod fixture;
 
+use swarm_api::time::UnixTime;
 use tokio::time::Instant;
 
 use super::*;
@@ -287,7 +288,14 @@ async fn automatic_update_is_verified_like_a_request() {
     let image = pinned("1", 'c');
     let write = |tx: &mut Transaction| -> Result<(), ApiError> {
         let web = tx.view().resolve::<Service>("shop_web")?.clone();
-        let web = service::auto_update::update_image(root, tx.view(), web, &image, Vec::new(), 0)?;
+        let web = service::auto_update::update_image(
+            root,
+            tx.view(),
+            web,
+            &image,
+            Vec::new(),
+            UnixTime::EPOCH,
+        )?;
         Ok(tx.update(web)?)
     };
     assert!(matches!(root.write(write).await, Err(ApiError::Untrusted(..))));

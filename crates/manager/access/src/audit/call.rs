@@ -1,6 +1,7 @@
 //! The audit event of one gRPC call, from the request to the response. Managers and node-local services both use it.
 
-use swarm_api::time::from_nanos;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{AuditEvent, Node};
 use swarm_ca::Caller;
 use swarm_raft_store::View;
@@ -58,12 +59,12 @@ impl Drop for PendingEvent {
 }
 
 impl Recorder {
-    /// Starts the event of a call received at `now`, in nanoseconds since the epoch. `origin` supplies the user and the node.
+    /// Starts the event of a call received at `now`. `origin` supplies the user and the node.
     pub fn begin<B>(
         &self,
         request: &mut http::Request<B>,
         origin: AuditEvent,
-        now: i64,
+        now: UnixTime,
     ) -> PendingEvent {
         let object = ObjectName::default();
         let extensions = request.extensions_mut();
@@ -73,7 +74,7 @@ impl Recorder {
         let is_anonymous = matches!(extensions.get(), None | Some(Caller::Anonymous));
         let remote = extensions.get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
         let event = AuditEvent {
-            timestamp: Some(from_nanos(now)),
+            timestamp: Some(now.into()),
             source_addr: remote
                 .map(|remote| remote.ip().to_canonical().to_string())
                 .unwrap_or_default(),
@@ -90,11 +91,11 @@ impl Recorder {
             Some(ForwardedBy(id)) => id,
             None => &self.0.node_id,
         };
-        let node = node_name(view, manager_id).to_owned();
+        let node = node_name(view, Id::new(manager_id)).to_owned();
 
         let user = match extensions.get::<Caller>().unwrap_or(&Caller::Anonymous) {
             Caller::Local => format!("root@{node}"),
-            Caller::Node { node_id, .. } => format!("node@{}", node_name(view, node_id)),
+            Caller::Node { node_id, .. } => format!("node@{}", node_name(view, Id::new(node_id))),
             Caller::Client { client_id } => {
                 let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
                 let client = clients.iter().find(|client| client.id == *client_id);
@@ -107,8 +108,8 @@ impl Recorder {
 }
 
 /// Returns the name of a node, or its ID if it is not stored.
-fn node_name<'a>(view: &'a View, id: &'a str) -> &'a str {
-    view.get::<Node>(id).map_or(id, Node::trusted_name)
+fn node_name<'a>(view: &'a View, id: &'a Id<Node>) -> &'a str {
+    view.get::<Node>(id).map_or(id.as_str(), Node::trusted_name)
 }
 
 /// Returns the method name of `path` in snake case, such as `create_service`.
@@ -130,7 +131,7 @@ mod tests {
     fn begin(recorder: &Recorder, caller: Caller) -> (PendingEvent, ObjectName) {
         let request = http::Request::post("/swarm.v1.Secrets/RemoveSecret").extension(caller);
         let mut request = request.body(()).unwrap();
-        let event = recorder.begin(&mut request, AuditEvent::default(), 0);
+        let event = recorder.begin(&mut request, AuditEvent::default(), UnixTime::EPOCH);
         (event, request.extensions_mut().remove().unwrap())
     }
 

@@ -9,6 +9,8 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 use swarm_api::{AuditBatch, AuditEvent, id};
 use swarm_raft_store::View;
 
@@ -25,7 +27,7 @@ const MAX_AGE: Duration = Duration::from_secs(90 * 24 * 3600);
 #[derive(Default)]
 pub struct Eviction {
     /// IDs of the batches to remove entirely.
-    pub removed: Vec<String>,
+    pub removed: Vec<IdBuf<AuditBatch>>,
     /// Partially evicted batches with their remaining events.
     pub trimmed: Vec<AuditBatch>,
 }
@@ -78,13 +80,13 @@ impl Source {
 
 impl Eviction {
     /// Selects the events to evict so that `incoming` fits: first expired events, then events above their owner's share.
-    pub fn plan(view: &View, now: i64, incoming: &[AuditEvent]) -> Self {
+    pub fn plan(view: &View, now: UnixTime, incoming: &[AuditEvent]) -> Self {
         // The ID of a batch encodes its time.
-        let cutoff = now.saturating_sub(i64::try_from(MAX_AGE.as_nanos()).unwrap_or(i64::MAX));
-        let cutoff = id::base36(u128::try_from(cutoff).unwrap_or(0), id::ID_LEN);
+        let cutoff = now - MAX_AGE;
+        let cutoff = id::base36(u128::try_from(cutoff.as_nanos()).unwrap_or(0), id::ID_LEN);
         let (expired, retained): (Vec<&AuditBatch>, Vec<&AuditBatch>) =
             view.all::<AuditBatch>().partition(|batch| batch.id < cutoff);
-        let removed = expired.into_iter().map(|batch| batch.id.clone()).collect();
+        let removed = expired.into_iter().map(|batch| batch.id().to_owned()).collect();
         let mut eviction = Self { removed, ..Self::default() };
 
         let mut surplus = count_surplus(&retained, incoming, Source::Managers);
@@ -103,7 +105,7 @@ impl Eviction {
             }
 
             if events.is_empty() {
-                eviction.removed.push(batch.id.clone());
+                eviction.removed.push(batch.id().to_owned());
             } else if events.len() < batch.events.len() {
                 eviction.trimmed.push(AuditBatch {
                     id: batch.id.clone(),

@@ -1,3 +1,4 @@
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Cluster, ClusterSpec, RemovedNode};
 use swarm_raft_store::StoreError;
 
@@ -17,7 +18,7 @@ async fn store() -> Store {
     let demoted = Node { id: "demoted".into(), was_manager: true, ..Node::default() };
     let worker = Node { id: "w".into(), ..Node::default() };
     store
-        .transact(0, |tx| {
+        .transact(UnixTime::EPOCH, |tx| {
             tx.create(cluster.clone())?;
             tx.create(demoted.clone())?;
             tx.create(worker.clone())?;

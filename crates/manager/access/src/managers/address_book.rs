@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use swarm_api::Node;
+use swarm_api::id::{Id, IdBuf};
 use swarm_controller::changes::Signal;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Member, Replica, View};
@@ -30,7 +32,7 @@ pub struct AddressBook(Arc<Inner>);
 struct Inner {
     // `None` keeps the addresses in memory only.
     file: Option<PathBuf>,
-    entries: Mutex<BTreeMap<String, AddressEntry>>,
+    entries: Mutex<BTreeMap<IdBuf<Node>, AddressEntry>>,
 }
 
 /// A manager's address.
@@ -69,7 +71,7 @@ impl AddressBook {
     pub fn addresses(&self) -> Vec<(String, String)> {
         self.entries()
             .iter()
-            .map(|(node_id, entry)| (node_id.clone(), entry.addr.clone()))
+            .map(|(node_id, entry)| (node_id.to_string(), entry.addr.clone()))
             .collect()
     }
 
@@ -92,7 +94,7 @@ impl AddressBook {
     }
 
     /// Records an address announced by a node. Returns whether the entry changed.
-    pub fn record_announcement(&self, node_id: &str, addr: &str) -> bool {
+    pub fn record_announcement(&self, node_id: &Id<Node>, addr: &str) -> bool {
         let mut entries = self.entries();
         let is_full = entries.len() >= MAX_MANAGERS && !entries.contains_key(node_id);
         if is_full || !is_valid_field(node_id) || !is_valid_field(addr) {
@@ -109,11 +111,11 @@ impl AddressBook {
         true
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, AddressEntry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<IdBuf<Node>, AddressEntry>> {
         self.0.entries.lock()
     }
 
-    fn save_if_changed(&self, before: &str, entries: &BTreeMap<String, AddressEntry>) {
+    fn save_if_changed(&self, before: &str, entries: &BTreeMap<IdBuf<Node>, AddressEntry>) {
         let Some(file) = &self.0.file else { return };
         let text = serialize(entries);
         if *before == text {
@@ -159,7 +161,7 @@ impl Controller for AddressBookSync {
 }
 
 /// Serializes the addresses that differ from the Raft membership.
-fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
+fn serialize(entries: &BTreeMap<IdBuf<Node>, AddressEntry>) -> String {
     let mut text = String::new();
     for (node_id, AddressEntry { addr, committed_addr }) in entries {
         if addr != committed_addr {
@@ -171,7 +173,7 @@ fn serialize(entries: &BTreeMap<String, AddressEntry>) -> String {
 }
 
 /// Parses a line written by [`serialize`]: `NODE_ID ADDR COMMITTED_ADDR`.
-fn parse_line(line: &str) -> Option<(String, AddressEntry)> {
+fn parse_line(line: &str) -> Option<(IdBuf<Node>, AddressEntry)> {
     let fields: Vec<&str> = line.split(' ').collect();
     let [node_id, addr, committed_addr] = fields[..] else { return None };
     if !is_valid_field(node_id) || !is_valid_field(addr) {
@@ -180,7 +182,7 @@ fn parse_line(line: &str) -> Option<(String, AddressEntry)> {
 
     let committed_addr = if committed_addr == "-" { "" } else { committed_addr };
     Some((
-        node_id.to_owned(),
+        IdBuf::new(node_id.to_owned()),
         AddressEntry { addr: addr.to_owned(), committed_addr: committed_addr.to_owned() },
     ))
 }
@@ -191,10 +193,12 @@ fn is_valid_field(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::IdBuf;
+
     use super::*;
 
     fn member(node_id: &str, addr: &str) -> Member {
-        Member { raft_id: 1, node_id: node_id.into(), addr: addr.into() }
+        Member { raft_id: 1, node_id: IdBuf::new(node_id), addr: addr.into() }
     }
 
     #[test]
@@ -204,8 +208,8 @@ mod tests {
         assert_eq!(address_book.address(&old), "a:1");
         address_book.sync_with_members(std::slice::from_ref(&old));
         assert!(
-            address_book.record_announcement("m1", "b:1")
-                && !address_book.record_announcement("m1", "b:1")
+            address_book.record_announcement(Id::new("m1"), "b:1")
+                && !address_book.record_announcement(Id::new("m1"), "b:1")
         );
         // The membership is unchanged.
         address_book.sync_with_members(std::slice::from_ref(&old));
@@ -232,8 +236,8 @@ mod tests {
         let address_book = AddressBook::open(&file);
         address_book.sync_with_members(&[member("m1", "a:1"), member("m2", "a:2")]);
         assert!(!file.exists());
-        address_book.record_announcement("m2", "b:2");
-        address_book.record_announcement("m3", "b:3");
+        address_book.record_announcement(Id::new("m2"), "b:2");
+        address_book.record_announcement(Id::new("m3"), "b:3");
         let reopened = AddressBook::open(&file);
         assert_eq!(reopened.address(&member("m2", "a:2")), "b:2");
         assert_eq!(reopened.address(&member("m3", "x:3")), "b:3");
@@ -245,10 +249,10 @@ mod tests {
     fn rejects_invalid_addresses_and_limits_entries() {
         let address_book = AddressBook::default();
         for bad in ["", "a b", "a:1\nm9 evil:1 -", &"x".repeat(MAX_ADDRESS_LEN + 1)] {
-            assert!(!address_book.record_announcement("m1", bad), "{bad}");
+            assert!(!address_book.record_announcement(Id::new("m1"), bad), "{bad}");
         }
         for n in 0..2 * MAX_MANAGERS {
-            address_book.record_announcement(&format!("m{n}"), "a:1");
+            address_book.record_announcement(Id::new(&format!("m{n}")), "a:1");
         }
         assert_eq!(address_book.addresses().len(), MAX_MANAGERS);
     }

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use swarm_api::Node;
+use swarm_api::id::IdBuf;
 use swarm_budget::{Caller, Pool, Tier};
 use swarm_ca::{CaError, Credentials};
 use swarm_raft_store::Member;
@@ -52,7 +54,7 @@ fn is_node(caller: &Caller) -> bool {
 }
 
 /// Addresses and channels by node ID and channel class.
-type Channels = HashMap<(String, ChannelClass), (String, Channel)>;
+type Channels = HashMap<(IdBuf<Node>, ChannelClass), (String, Channel)>;
 
 /// Channel pool. Clones are cheap and share the channels.
 #[derive(Clone)]

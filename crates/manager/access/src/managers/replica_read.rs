@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
-use swarm_api::ManagerStatus;
+use swarm_api::id::IdBuf;
+use swarm_api::{ManagerStatus, Node};
 use swarm_raft_store::{Member, Store};
 use swarm_rpc::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
 use swarm_rpc::schema::ReadKind;
@@ -29,7 +30,7 @@ const STATUS_TTL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct ReplicaRead {
     /// Recent manager statuses from the leader, by node ID. Empty unless the request reads nodes.
-    pub statuses: Arc<BTreeMap<String, ManagerStatus>>,
+    pub statuses: Arc<BTreeMap<IdBuf<Node>, ManagerStatus>>,
 }
 
 /// Admission of reads to the local replica. Clones share the same state.
@@ -46,7 +47,7 @@ pub struct ReplicaReadGate {
 struct CachedStatuses {
     leader: Member,
     fetched_at: Instant,
-    statuses: Arc<BTreeMap<String, ManagerStatus>>,
+    statuses: Arc<BTreeMap<IdBuf<Node>, ManagerStatus>>,
 }
 
 impl ReplicaReadGate {
@@ -102,7 +103,7 @@ impl ReplicaReadGate {
     }
 
     /// Returns the manager statuses from `leader`, cached for `STATUS_TTL`.
-    async fn statuses(&self, leader: &Member) -> Option<Arc<BTreeMap<String, ManagerStatus>>> {
+    async fn statuses(&self, leader: &Member) -> Option<Arc<BTreeMap<IdBuf<Node>, ManagerStatus>>> {
         let mut cache = self.cached_statuses.lock().await;
         if let Some(cached) = &*cache
             && cached.leader == *leader

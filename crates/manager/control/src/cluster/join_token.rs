@@ -22,7 +22,7 @@ pub async fn create(
 ) -> Result<CreateJoinTokenResponse, ApiError> {
     let validity = validate(&request)?;
 
-    let now = context.clock.now();
+    let now = context.clock.system_time();
     let token = TemporaryJoinToken {
         role: request.role().into(),
         digest: request.digest,

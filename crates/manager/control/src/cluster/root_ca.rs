@@ -14,7 +14,7 @@ pub async fn rotate(
     context: &ControlContext,
     request: RotateRootCaRequest,
 ) -> Result<RotateRootCaResponse, ApiError> {
-    let now = context.clock.now();
+    let now = context.clock.system_time();
     let provided = match (request.certificate_pem.as_str(), request.key_pem.as_str()) {
         ("", "") => None,
         (_, "") => {
@@ -29,7 +29,7 @@ pub async fn rotate(
     let cluster = context
         .update_object::<Cluster>(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
-            let id = cluster.id.clone();
+            let id = cluster.id().to_owned();
             let new_root = match &provided {
                 Some(root) => root.clone(),
                 None => Root::generate(&id, now).map_err(internal_error)?,

@@ -47,7 +47,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
                     let id = node.id.clone();
 
                     let status = node.status.get_or_insert_default();
-                    status.since = Some(time::timestamp(context.clock.now()));
+                    status.since = Some(context.clock.now().into());
                     status.set_state(NodeState::NodeDown);
                     tx.update(node)?;
                     Ok(id)

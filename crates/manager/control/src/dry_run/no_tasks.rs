@@ -1,11 +1,12 @@
 //! Explains why a service has no tasks.
 
 use swarm_api::Service;
+use swarm_api::time::UnixTime;
 use swarm_orchestrator::cron::CronSchedule;
 use swarm_raft_store::View;
 
-/// Returns the reason as a message for the user. `now` is in nanoseconds since the Unix epoch.
-pub fn reason(view: &View, service: &Service, now: i64) -> String {
+/// Returns the reason as a message for the user.
+pub fn reason(view: &View, service: &Service, now: UnixTime) -> String {
     let cron = service.schedule().and_then(|schedule| CronSchedule::parse(schedule).ok());
     if let Some(cron) = cron
         && let Some(next) = cron.next_after(now)
@@ -24,6 +25,6 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
     }
 }
 
-fn has_eligible_node(view: &View, service: &Service, now: i64) -> bool {
+fn has_eligible_node(view: &View, service: &Service, now: UnixTime) -> bool {
     swarm_orchestrator::explain(view, service, None, now).iter().any(|fit| fit.rank > 0)
 }

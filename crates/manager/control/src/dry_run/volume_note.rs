@@ -1,7 +1,7 @@
 //! Describes the effect of a simulated change on the volumes of a slot.
 
 use swarm_api::size::format_decimal;
-use swarm_api::{Mount, Node, Service, Task, Volume};
+use swarm_api::{Mount, Service, Task, Volume};
 use swarm_orchestrator::volume::owner_hostname;
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
@@ -11,7 +11,7 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
     if new.node_id.is_empty() {
         return String::new();
     }
-    let Some(service) = after.get::<Service>(&new.service_id) else { return String::new() };
+    let Some(service) = after.get::<Service>(new.service_id()) else { return String::new() };
     let Some(spec) = new.spec.as_deref() else { return String::new() };
 
     let mut names: Vec<String> = claim::named_mounts(spec)
@@ -24,8 +24,8 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
     let mut notes = Vec::new();
     for name in &names {
         let binding = new.volumes.iter().find(|binding| binding.name == *name);
-        let source = binding.and_then(|binding| before.get::<Volume>(&binding.volume_id));
-        let volume = binding.and_then(|binding| after.get::<Volume>(&binding.volume_id));
+        let source = binding.and_then(|binding| before.get::<Volume>(binding.volume_id()));
+        let volume = binding.and_then(|binding| after.get::<Volume>(binding.volume_id()));
 
         if let (Some(source), Some(volume)) = (source, volume)
             && !source.node_id.is_empty()
@@ -62,7 +62,7 @@ fn is_new_copy(volume: &Volume, before: Option<&Volume>) -> bool {
 
 /// Returns whether the node of `new` already has a volume `name`.
 fn has_data(before: &View, service: &Service, old: Option<&Task>, new: &Task, name: &str) -> bool {
-    let node = before.get::<Node>(&new.node_id);
+    let node = before.node_of(new);
     if node.is_some_and(|node| node.volumes.iter().any(|local| local.name == name)) {
         return true;
     }

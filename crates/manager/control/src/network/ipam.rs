@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::subnet::{MAX_IPV6_PREFIX_LEN, subnets_overlap};
 use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, name};
@@ -277,7 +278,7 @@ pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiEr
 
 /// Rejects subnets that overlap with another network of an attached service, task or container.
 pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
-    for service in view.services_using_network(&network.id) {
+    for service in view.services_using_network(network.id()) {
         if let Some((other, subnet, other_subnet)) =
             find_overlap(network, service_networks(view, service))
         {
@@ -291,8 +292,8 @@ pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiE
         }
     }
 
-    for task in in_use::connected_tasks(view, &network.id) {
-        let networks = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
+    for task in in_use::connected_tasks(view, network.id()) {
+        let networks = task.networks.iter().filter_map(|a| view.get::<Network>(a.network_id()));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
                 "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network {}, \
@@ -304,12 +305,12 @@ pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiE
         }
     }
 
-    for (node, attachment) in in_use::attached_containers(view, &network.id) {
+    for (node, attachment) in in_use::attached_containers(view, network.id()) {
         let attachments = node
             .container_attachments
             .iter()
             .filter(|other| other.container_id == attachment.container_id);
-        let networks = attachments.filter_map(|other| view.get::<Network>(&other.network_id));
+        let networks = attachments.filter_map(|other| view.get::<Network>(other.network_id()));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
             return Err(ApiError::Conflict(format!(
                 "subnet {subnet} of network {} overlaps with subnet {other_subnet} of network \
@@ -326,7 +327,9 @@ pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiE
 
 fn service_networks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a Network> {
     let targets = service.networks().iter().map(|n| n.target.as_str());
-    targets.filter(|id| !name::is_predefined_network(id)).filter_map(|id| view.get::<Network>(id))
+    targets
+        .filter(|id| !name::is_predefined_network(id))
+        .filter_map(|id| view.get::<Network>(Id::new(id)))
 }
 
 /// Returns warnings about overlapping networks and host routes.

@@ -1,6 +1,7 @@
 //! Reports the nodes that are down.
 
 use swarm_api::Node;
+use swarm_api::time::UnixTime;
 use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report};
 use swarm_raft_store::View;
@@ -13,7 +14,7 @@ impl Check<View> for DownNodes {
         &[NODE_DOWN]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for node in view.all::<Node>().filter(|node| node.is_down()) {
             let Some(status) = &node.status else { continue };
             let object = Object { name: node.trusted_name().into(), ..Object::of(node) };

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::{nanos, to_nanos};
-use swarm_api::{Volume, VolumeOperationKind, VolumePhase, VolumeProgress, VolumeStage};
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, Volume, VolumeOperationKind, VolumePhase, VolumeProgress, VolumeStage};
 use swarm_rpc::OperationReport;
 
 use crate::volume::reported::{MAX_SIZE_BYTES, sanitize_backup, sanitize_error};
@@ -15,9 +16,9 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(750);
 /// Returns the progress to store, or `None` if the report is stale, too frequent or not the caller's to make.
 pub(super) fn accept(
     volume: &Volume,
-    node_id: &str,
+    node_id: &Id<Node>,
     report: &OperationReport,
-    now: i64,
+    now: UnixTime,
 ) -> Option<VolumeProgress> {
     let operation = volume.operation.as_ref().filter(|op| op.id == report.operation_id)?;
     let reported = report.progress.as_ref()?;
@@ -27,8 +28,9 @@ pub(super) fn accept(
 
     // Apart from the node that executes the operation, only the source of a move may report, and
     // only a failure. Once the destination has all the data, the source is no longer needed.
-    if operation.node_id != node_id {
-        let is_source = operation.kind() == VolumeOperationKind::Move && volume.node_id == node_id;
+    if operation.node_id() != node_id {
+        let is_source =
+            operation.kind() == VolumeOperationKind::Move && volume.node_id() == Some(node_id);
         if is_source && stage == VolumeStage::Failed && is_unfinished {
             return Some(VolumeProgress {
                 stage: stage.into(),
@@ -50,13 +52,15 @@ pub(super) fn accept(
 }
 
 /// Returns whether the last write is `PROGRESS_INTERVAL` old, or lies in the future.
-fn is_due(volume: &Volume, now: i64) -> bool {
-    let updated_at = volume.meta().and_then(|meta| meta.updated_at.as_ref()).map_or(0, to_nanos);
-    let elapsed = now.saturating_sub(updated_at);
-    elapsed < 0 || elapsed >= nanos(PROGRESS_INTERVAL)
+fn is_due(volume: &Volume, now: UnixTime) -> bool {
+    let updated_at = volume
+        .meta()
+        .and_then(|meta| meta.updated_at.as_ref())
+        .map_or(UnixTime::EPOCH, UnixTime::from);
+    now < updated_at || now.saturating_duration_since(updated_at) >= PROGRESS_INTERVAL
 }
 
-fn sanitize(progress: &VolumeProgress, now: i64) -> VolumeProgress {
+fn sanitize(progress: &VolumeProgress, now: UnixTime) -> VolumeProgress {
     VolumeProgress {
         stage: progress.stage().into(),
         done_bytes: progress.done_bytes.min(MAX_SIZE_BYTES),

@@ -3,6 +3,8 @@
 
 use prost::Message;
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::Transaction;
@@ -22,19 +24,21 @@ pub enum Outcome {
 /// returns whether it is allowed. Fails if the node was removed.
 pub fn apply_report(
     tx: &mut Transaction,
-    node_id: &str,
+    node_id: &Id<Node>,
     request: &ReportVolumesRequest,
-    now: i64,
+    now: UnixTime,
     acquire: &mut dyn FnMut() -> bool,
 ) -> Result<Outcome, ApiError> {
     if tx.view().get::<Node>(node_id).is_none() {
-        return Err(ApiError::NodeRemoved(node_id.to_owned()));
+        return Err(ApiError::NodeRemoved(node_id.into()));
     }
 
     let mut writer =
         Writer { tx, node_id, acquire, budget: CommitBudget::new(), outcome: Outcome::Complete };
     for report in &request.operations {
-        let Some(volume) = writer.tx.view().get::<Volume>(&report.volume_id) else { continue };
+        let Some(volume) = writer.tx.view().get::<Volume>(Id::new(&report.volume_id)) else {
+            continue;
+        };
         let Some(progress) = progress::accept(volume, node_id, report, now) else { continue };
 
         let mut volume = volume.clone();
@@ -57,7 +61,7 @@ pub fn apply_report(
 /// The transaction of one report, with its limits.
 struct Writer<'a> {
     tx: &'a mut Transaction,
-    node_id: &'a str,
+    node_id: &'a Id<Node>,
     acquire: &'a mut dyn FnMut() -> bool,
     budget: CommitBudget,
     outcome: Outcome,
@@ -65,7 +69,9 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn record_copy(&mut self, report: &CopyReport) -> Result<(), ApiError> {
-        let Some(stored) = self.tx.view().get_including_deleted::<Volume>(&report.volume_id) else {
+        let Some(stored) =
+            self.tx.view().get_including_deleted::<Volume>(Id::new(&report.volume_id))
+        else {
             return Ok(());
         };
         if !stored.involved_nodes().any(|id| id == self.node_id) {
@@ -73,12 +79,13 @@ impl Writer<'_> {
         }
 
         let mut volume = stored.clone();
-        let is_current = volume.node_id == self.node_id && volume.generation == report.generation;
+        let is_current =
+            volume.node_id() == Some(self.node_id) && volume.generation == report.generation;
         match CopyState::try_from(report.state) {
             Ok(CopyState::Deleted) => {
                 volume.retained.retain(|copy| {
                     let is_reported =
-                        copy.node_id == self.node_id && copy.generation == report.generation;
+                        copy.node_id() == self.node_id && copy.generation == report.generation;
                     !(is_reported && copy.expired)
                 });
             }
@@ -126,7 +133,7 @@ impl Writer<'_> {
 
     /// Writes the volume if it has changed.
     fn update_volume(&mut self, volume: Volume) -> Result<(), ApiError> {
-        let is_changed = self.tx.view().get_including_deleted(&volume.id) != Some(&volume);
+        let is_changed = self.tx.view().get_including_deleted(volume.id()) != Some(&volume);
         if is_changed && self.reserve(volume.encoded_len()) {
             self.tx.update(volume)?;
         }

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_api::VolumeStage::{AwaitingStop, Failed, Finished, Working};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_orchestrator::testing::{World, annotations, task_template};
 use swarm_rpc::prelude::*;
@@ -35,7 +37,8 @@ impl Fixture {
             ..Volume::default()
         });
         let elapsed_ms = Arc::new(AtomicU64::new(0));
-        let (start, elapsed) = (Duration::from_nanos(world.now as u64), elapsed_ms.clone());
+        let (start, elapsed) =
+            (world.now.saturating_duration_since(UnixTime::EPOCH), elapsed_ms.clone());
         let clock = Clock::new(move || {
             UNIX_EPOCH + start + Duration::from_millis(elapsed.load(Ordering::Relaxed))
         });
@@ -44,7 +47,7 @@ impl Fixture {
     }
 
     fn volume(&self) -> Volume {
-        self.world.store.view().get_including_deleted::<Volume>("v1").unwrap().clone()
+        self.world.store.view().get_including_deleted::<Volume>(Id::new("v1")).unwrap().clone()
     }
 
     fn advance(&self, duration: Duration) {
@@ -57,7 +60,7 @@ impl Fixture {
         let operations =
             vec![OperationReport { volume_id, operation_id, progress: Some(progress) }];
         let request = ReportVolumesRequest { operations, ..Default::default() };
-        self.service.report(node, &request).await.unwrap();
+        self.service.report(Id::new(node), &request).await.unwrap();
         self.volume().operation.unwrap().progress.unwrap_or_default()
     }
 
@@ -71,7 +74,7 @@ impl Fixture {
         let (volume_id, state, size_bytes) = ("v1".into(), state.into(), Some(size));
         let copies = vec![CopyReport { volume_id, generation, state, size_bytes }];
         let request = ReportVolumesRequest { copies, ..Default::default() };
-        self.service.report(node, &request).await.is_ok()
+        self.service.report(Id::new(node), &request).await.is_ok()
     }
 }
 
@@ -162,26 +165,30 @@ async fn inventory_is_validated_sorted_and_limited() {
     volumes.push(LocalVolume { driver: "\x1b[2J".into(), ..local("aa".into()) });
     let inventory = Some(VolumeInventory { volumes });
     let request = ReportVolumesRequest { inventory, ..Default::default() };
-    cluster.service.report("c", &request).await.unwrap();
+    cluster.service.report(Id::new("c"), &request).await.unwrap();
     let stored = cluster.world.get_node("c").volumes;
     assert_eq!(
         (stored.len(), &*stored[0].name, &*stored[1].name),
         (MAX_LOCAL_VOLUMES, "v0000", "v0001")
     );
-    assert!(matches!(cluster.service.report("x", &request).await, Err(ApiError::NodeRemoved(_))));
+    assert!(matches!(
+        cluster.service.report(Id::new("x"), &request).await,
+        Err(ApiError::NodeRemoved(_))
+    ));
 }
 
 #[tokio::test]
 async fn only_the_owner_releases_an_unused_volume() {
     let cluster = Fixture::new();
-    let release = async |node| cluster.service.release(node, "v1").await.map_err(|e| e.to_string());
-    assert!(release("b").await.unwrap_err().contains("does not have the current copy"));
-    assert!(release("a").await.unwrap_err().ends_with("a move in progress"));
+    let release =
+        async |node| cluster.service.release(node, Id::new("v1")).await.map_err(|e| e.to_string());
+    assert!(release(Id::new("b")).await.unwrap_err().contains("does not have the current copy"));
+    assert!(release(Id::new("a")).await.unwrap_err().ends_with("a move in progress"));
     cluster.world.edit::<Volume>("v1", |volume| volume.operation = None);
     cluster.world.create_service("db", 0, |spec| mount(spec, "data"));
-    assert!(release("a").await.unwrap_err().ends_with("service db"));
+    assert!(release(Id::new("a")).await.unwrap_err().ends_with("service db"));
     cluster.world.remove::<Service>("db");
-    assert_eq!((release("a").await, release("a").await), (Ok(()), Ok(())));
+    assert_eq!((release(Id::new("a")).await, release(Id::new("a")).await), (Ok(()), Ok(())));
     assert!(cluster.volume().pending_delete);
     cluster.copy("b", 2, CopyState::Deleted, 0).await;
     assert_eq!(cluster.volume().retained.len(), 1);

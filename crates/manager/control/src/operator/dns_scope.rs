@@ -66,7 +66,7 @@ pub fn restrict_task(
 
     task.dns_scoped = true;
 
-    if let Some(service) = tx.view().get::<Service>(&task.service_id)
+    if let Some(service) = tx.view().get::<Service>(task.service_id())
         && service.dns_scope.is_none()
     {
         let dns_scope = Some(build_scope(service, granted_names(service)));

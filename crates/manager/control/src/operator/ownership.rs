@@ -59,12 +59,7 @@ struct StackMember<'a> {
 
 impl<'a> StackMember<'a> {
     fn from_object<T: Stored>(object: &'a T) -> Self {
-        Self {
-            id: object.id().as_str(),
-            stack: stack_name(object),
-            noun: T::NOUN,
-            name: object.name(),
-        }
+        Self { id: object.id(), stack: stack_name(object), noun: T::NOUN, name: object.name() }
     }
 
     /// Returns all services, networks, secrets, configs and mounted volumes.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::{ApiClient, Cluster, GrantKind, HttpRoute, Secret, Service};
@@ -73,11 +74,9 @@ pub(super) fn check(client: &ApiClient, tx: &Transaction) -> Result<(), ApiError
 /// Returns the cost of `stack` before the transaction.
 fn previous_cost(tx: &Transaction, stack: &str) -> Cost {
     let view = tx.view();
-    let written: BTreeSet<&str> = tx
-        .changes::<Service>()
-        .filter_map(|(_, after)| after.map(|object| object.id().as_str()))
-        .collect();
-    let unchanged = members::<Service>(view, stack).filter(|s| !written.contains(s.id().as_str()));
+    let written: BTreeSet<&Id<Service>> =
+        tx.changes::<Service>().filter_map(|(_, after)| after.map(Service::id)).collect();
+    let unchanged = members::<Service>(view, stack).filter(|s| !written.contains(s.id()));
     let replaced = tx.changes::<Service>().filter_map(|(before, _)| before);
     let services = unchanged.chain(replaced.filter(|service| stack_name(*service) == stack));
 
@@ -135,7 +134,7 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
     if settings.traefik_labels && !restored.is_empty() {
         let mut by_id = BTreeMap::new();
         for service in view.all::<Service>().chain(services.iter().copied()).chain(&restored) {
-            by_id.insert(service.id().as_str(), service);
+            by_id.insert(service.id(), service);
         }
         let all: Vec<&Service> = by_id.into_values().collect();
 

@@ -1,6 +1,7 @@
 //! Authorizes operator writes to services and tasks, including required grants and referenced objects.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_spec::grant;
@@ -67,7 +68,7 @@ impl OperatorAuthorizer<'_> {
     fn host_access(&self, service: &Service) -> Option<String> {
         let mut tasks: Vec<&Task> = self
             .view
-            .tasks_by_service(&service.id)
+            .tasks_by_service(service.id())
             .filter(|task| task.should_run() || !task.is_terminal())
             .collect();
         tasks.dedup_by_key(|task| task.spec_version);
@@ -131,7 +132,7 @@ impl OperatorAuthorizer<'_> {
             });
 
             if let Some(address) = new_address
-                && let Some(network) = self.view.get::<Network>(&config.target)
+                && let Some(network) = self.view.get::<Network>(config.network_id())
                 && check_access(self.client, network).is_err()
             {
                 let service = after.name();
@@ -147,17 +148,17 @@ impl OperatorAuthorizer<'_> {
 
     fn check_references(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
         for network in spec.networks() {
-            self.check_network_use(&network.target)?;
+            self.check_network_use(network.network_id())?;
         }
 
         let Some(container) = spec.container() else { return Ok(()) };
         for reference in &container.secrets {
-            if let Some(secret) = self.view.get::<Secret>(&reference.secret_id) {
+            if let Some(secret) = self.view.get::<Secret>(reference.secret_id()) {
                 check_access(self.client, secret)?;
             }
         }
         for reference in &container.configs {
-            if let Some(config) = self.view.get::<Config>(&reference.config_id) {
+            if let Some(config) = self.view.get::<Config>(reference.config_id()) {
                 check_access(self.client, config)?;
             }
         }
@@ -166,7 +167,7 @@ impl OperatorAuthorizer<'_> {
 
     /// Checks that the operator may use a network. Networks without a stack are shared by all stacks, and predefined
     /// networks are not stored objects.
-    fn check_network_use(&self, id: &str) -> Result<(), ApiError> {
+    fn check_network_use(&self, id: &Id<Network>) -> Result<(), ApiError> {
         let Some(network) = self.view.get::<Network>(id) else { return Ok(()) };
 
         let is_shared = stack_name(network).is_empty() && !stack::is_system(network.labels());
@@ -190,7 +191,7 @@ impl OperatorAuthorizer<'_> {
         let old_attachments = before.map_or(&[][..], |task| &task.networks);
         for attachment in &task.networks {
             if !old_attachments.iter().any(|old| old.network_id == attachment.network_id) {
-                self.check_network_use(&attachment.network_id)?;
+                self.check_network_use(attachment.network_id())?;
             }
         }
         Ok(())

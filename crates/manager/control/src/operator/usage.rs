@@ -155,7 +155,7 @@ pub fn is_lingering(view: &View, task: &Task) -> bool {
     grace.is_some_and(|grace| time::to_std(grace) > MAX_UNCHARGED_STOP_GRACE)
         && task.occupies_node()
         && !task.should_run()
-        && view.get::<Node>(&task.node_id).is_some_and(|node| !node.is_down())
+        && view.node_of(task).is_some_and(|node| !node.is_down())
 }
 
 /// Returns whether a failed update could still trigger an automatic rollback.

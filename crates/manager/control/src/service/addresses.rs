@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, subnet};
 use swarm_orchestrator::holds_address;
@@ -38,12 +39,12 @@ fn join_subnets(subnets: &[Ipv4Net]) -> String {
 
 /// Rejects the static addresses that the service has gained since `before` and cannot have. Must be called after all
 /// writes of a transaction, so that services can swap addresses.
-pub fn check(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
+pub fn check(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
     let Some(service) = view.get::<Service>(id) else { return Ok(()) };
     let stored = before.get::<Service>(id);
 
     for config in service.networks().iter().filter(|config| config.has_static_address()) {
-        let Some(network) = view.get::<Network>(&config.target) else { continue };
+        let Some(network) = view.get::<Network>(config.network_id()) else { continue };
         for address in config.static_addresses() {
             let subject = format!(
                 "service {}: static address {address} in network {}",
@@ -186,9 +187,9 @@ fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr)
 /// replaced.
 fn keeps_address(view: &View, service: &Service, network: &Network, address: IpAddr) -> bool {
     reserves(service, network, address)
-        || view.tasks_by_service(&service.id).any(|task| {
+        || view.tasks_by_service(service.id()).any(|task| {
             task.should_run()
                 && task.spec_version == service.spec_version
-                && holds_address(task, &network.id, address)
+                && holds_address(task, network.id(), address)
         })
 }

@@ -55,7 +55,7 @@ pub fn check(
     service: &mut Service,
 ) -> Result<(), ApiError> {
     let has_rules = view.cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some());
-    let stored = view.get::<Service>(&service.id);
+    let stored = view.get::<Service>(service.id());
     if has_rules && service.spec.as_ref().is_some_and(|spec| is_required(stored, spec)) {
         admission.admit(view, service)?;
     }

@@ -2,7 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::auto_update::{self, set_image};
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{AutoUpdateStatus, Platform, Service};
 use swarm_raft_store::{Transaction, View};
 use swarm_reference::ImageRef;
@@ -19,7 +19,7 @@ pub fn update_image(
     service: Service,
     image: &str,
     platforms: Vec<Platform>,
-    now: i64,
+    now: UnixTime,
 ) -> Result<Service, ApiError> {
     let mut spec = service.spec.clone().unwrap_or_default();
     let previous_image = auto_update::image(&spec).to_owned();
@@ -50,7 +50,7 @@ pub fn update_image(
         declared_platforms,
         previous_image,
         image: image.to_owned(),
-        updated_at: Some(from_nanos(now)),
+        updated_at: Some(now.into()),
         ..AutoUpdateStatus::default()
     });
     Ok(service)
@@ -59,7 +59,7 @@ pub fn update_image(
 /// Records the images that a stack rollback has replaced since `before`, so that they are not deployed again automatically.
 pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
-        let Some(service) = tx.view().get::<Service>(&old.id) else { continue };
+        let Some(service) = tx.view().get::<Service>(old.id()) else { continue };
         let (Some(replaced), Some(restored)) = (&old.spec, &service.spec) else { continue };
         if service.auto_update().is_none() {
             continue;

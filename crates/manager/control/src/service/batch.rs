@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{ApiClient, Service};
 use swarm_raft_store::View;
@@ -44,13 +45,13 @@ impl BatchLimiter {
     }
 
     /// Records a write to the service `id`. Fails if the batch already contains the service or exceeds [`MAX_LIST_ENTRIES`].
-    pub fn add(&mut self, view: &View, id: &str) -> Result<(), ApiError> {
+    pub fn add(&mut self, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
         if !self.is_limited {
             return Ok(());
         }
         let Some(service) = view.get::<Service>(id) else { return Ok(()) };
 
-        if !self.ids.insert(id.to_owned()) {
+        if !self.ids.insert(id.into()) {
             let name = service.name();
             return Err(ApiError::Invalid(format!("the request changes service {name} twice")));
         }

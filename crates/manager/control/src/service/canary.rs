@@ -77,7 +77,7 @@ fn obstacle(stable: &Service) -> Option<String> {
 
 /// Warns if an update replaces the tasks without the configured release. `before` is the state that preceded it.
 pub fn warning(before: &View, service: &Service) -> Option<String> {
-    let old = before.get::<Service>(&service.id)?;
+    let old = before.get::<Service>(service.id())?;
     let is_skipped = service.canary_config().is_some()
         && service.canary.is_none()
         && service.update_state() != UpdateState::RollbackStarted
@@ -94,7 +94,7 @@ pub fn warning(before: &View, service: &Service) -> Option<String> {
 /// must not wait for traffic.
 pub fn skip_for_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
-        let Some(service) = tx.view().get::<Service>(&old.id) else { continue };
+        let Some(service) = tx.view().get::<Service>(old.id()) else { continue };
         if service.canary.is_some() && service.spec_version != old.spec_version {
             let service = Service { canary: None, ..service.clone() };
             tx.update(service)?;

@@ -1,7 +1,9 @@
 //! Creates or updates services by name, for stack deployments and rollbacks.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::Transaction;
 use swarm_rpc::prelude::*;
 
@@ -19,13 +21,13 @@ pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Serv
 pub struct ServiceApplier<'a> {
     context: &'a ControlContext,
     limiter: BatchLimiter,
-    now: i64,
+    now: UnixTime,
 }
 
 impl<'a> ServiceApplier<'a> {
     pub fn new(context: &'a ControlContext) -> Self {
         let limiter = BatchLimiter::new(context.client.as_ref());
-        Self { context, limiter, now: context.clock.now_nanos() }
+        Self { context, limiter, now: context.clock.now() }
     }
 
     /// Updates the service that has the name of `desired`, or creates it with the ID of `desired`.
@@ -66,7 +68,7 @@ impl<'a> ServiceApplier<'a> {
             }
         };
 
-        self.limiter.add(tx.view(), &id)?;
+        self.limiter.add(tx.view(), Id::new(&id))?;
 
         // An admin who restores a spec that an operator wrote must not lift the operator's restrictions.
         let restores_restrictions = action.is_some()

@@ -22,7 +22,7 @@ pub fn update_records(
     service: &mut Service,
     is_rollback: bool,
 ) -> Result<(), ApiError> {
-    let stored = view.get::<Service>(&service.id);
+    let stored = view.get::<Service>(service.id());
     let stored_images: Vec<&str> = stored.into_iter().flat_map(current_images).collect();
     let added: Vec<String> = current_images(service)
         .filter(|image| !stored_images.contains(image))

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
@@ -96,7 +97,7 @@ pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
 
 /// Rejects ports in use by another service or by nodes. Two services may publish the same host-mode port, because the
 /// scheduler places them on different nodes. Ports already present in `before` are not rechecked against nodes.
-pub fn check_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
+pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
     let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
     let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();
     if fixed.is_empty() {
@@ -117,7 +118,7 @@ pub fn check_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiEr
     }
 
     let name = spec.name();
-    for other in view.all::<Service>().filter(|s| s.id != id) {
+    for other in view.all::<Service>().filter(|s| s.id() != id) {
         for used in other.reserved_ports() {
             if let Some(port) =
                 requested.conflicts(used).find(|port| port::conflicts_in_cluster(port, used))

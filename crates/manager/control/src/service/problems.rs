@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, RunState, Service, Task, UpdateState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -33,7 +34,7 @@ impl Check<View> for RunningTasks {
         &[SERVICE_DEGRADED, HOST_USER_NAMESPACE]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             let counts = task_counts(view, service);
             if !service.is_job() && counts.running < counts.desired {
@@ -41,7 +42,7 @@ impl Check<View> for RunningTasks {
                 report.add(&SERVICE_DEGRADED, Object::of(service), cause, see_tasks(service));
             }
 
-            let tasks = view.tasks_by_service(&service.id).filter(|task| task.should_run());
+            let tasks = view.tasks_by_service(service.id()).filter(|task| task.should_run());
             let reasons: BTreeSet<_> = tasks.filter_map(|task| task.userns_fallback()).collect();
             for reason in reasons {
                 let cause = format!("uses the host user namespace: {reason}");
@@ -68,7 +69,7 @@ impl Check<View> for JobRuns {
         &[JOB_FAILED, EARLIER_JOB_RUN_FAILED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             let Some(status) = &service.job_status else { continue };
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
@@ -102,7 +103,7 @@ impl Check<View> for Deployments {
         &[DEPLOY_FAILED, SERVICE_ROLLED_BACK]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
 
         for service in view.all::<Service>().filter(|service| service.job_status.is_none()) {
@@ -131,7 +132,7 @@ impl Check<View> for Deployments {
 /// Returns the reason why the current spec of a service will not converge without intervention.
 fn deploy_failure(view: &View, service: &Service) -> Option<String> {
     let tasks: Vec<&Task> =
-        view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task)).collect();
+        view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task)).collect();
     let last_failure =
         tasks.iter().copied().filter(|task| task.has_failed()).max_by_key(|task| task.version());
     if last_failure.is_none() && !service.is_update_paused() {

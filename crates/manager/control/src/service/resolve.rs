@@ -59,13 +59,13 @@ pub fn check_variables(
 
     // An error would reveal properties of the data.
     for (reference, _) in env_secret::references(container) {
-        if let Some(secret) = view.get::<Secret>(&reference.secret_id) {
+        if let Some(secret) = view.get::<Secret>(reference.secret_id()) {
             check_readable(client, secret)?;
         }
     }
 
     env_secret::resolve(container, |reference: &SecretReference| {
-        let secret = view.get::<Secret>(&reference.secret_id)?;
+        let secret = view.get::<Secret>(reference.secret_id())?;
         Some(secret.spec.as_ref()?.data.as_slice())
     })
     .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
@@ -77,7 +77,7 @@ fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     if id.is_empty() || name.is_empty() {
         stored.name().clone_into(name);
     }
-    stored.id().as_str().clone_into(id);
+    *id = stored.id().into();
 }
 
 /// Restores volume and log credentials that were redacted when the caller read the spec. The stored service is looked up by
@@ -147,7 +147,7 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
             continue;
         }
 
-        let network = view.resolve::<Network>(&attachment.target)?;
+        let network = view.resolve::<Network>(attachment.network_id())?;
         if network.is_ingress() {
             let message = "service cannot be explicitly attached to the ingress network";
             return Err(ApiError::Invalid(message.into()));

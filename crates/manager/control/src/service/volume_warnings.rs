@@ -10,7 +10,7 @@ use crate::operator;
 
 /// Returns the warnings for a service that was created or updated. `before` is the state that preceded the change.
 pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {
-    let old = before.get::<Service>(&service.id);
+    let old = before.get::<Service>(service.id());
     let old_names = old.map(stateful_names).unwrap_or_default();
     let names = stateful_names(service);
     let mut warnings = Vec::new();
@@ -88,5 +88,5 @@ fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
 }
 
 fn is_unmanaged(view: &View, copy: &LocalVolume) -> bool {
-    !copy.external && view.get_including_deleted::<Volume>(&copy.volume_id).is_none()
+    !copy.external && copy.volume_id().is_none_or(|id| view.get_including_deleted(id).is_none())
 }

@@ -44,7 +44,7 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
 /// Warns if an update adds a route to a single replica that remains stop-first, although its tasks
 /// could overlap. `before` is the state that preceded the update.
 pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
-    let old = before.get::<Service>(&service.id)?.spec.as_ref()?;
+    let old = before.get::<Service>(service.id())?.spec.as_ref()?;
     let new = service.spec.as_ref()?;
 
     let adds_route = new
@@ -118,7 +118,7 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
 fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<String> {
     let mut warnings = Vec::new();
     for network in networks {
-        let name = view.get::<Network>(&network.target).map_or("", Network::spec_name);
+        let name = view.get::<Network>(network.network_id()).map_or("", Network::spec_name);
         for key in network.driver_opts.keys() {
             warnings.push(format!("network {name}: driver option {key} has no effect"));
         }

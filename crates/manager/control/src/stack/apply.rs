@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_raft_store::{StoreError, View};
 use swarm_rpc::prelude::*;
@@ -166,7 +167,7 @@ fn add_service_warnings(
     let StackResult { services, warnings, .. } = result;
 
     for applied in services.iter().filter(|service| service.action.is_some()) {
-        let Some(stored) = after.get::<Service>(&applied.id) else { continue };
+        let Some(stored) = after.get::<Service>(Id::new(&applied.id)) else { continue };
         warnings.extend(service::warnings::for_service(context, after, stored));
         warnings.extend(service::warnings::update_downtime(before, stored));
         warnings.extend(service::canary::warning(before, stored));
@@ -231,7 +232,7 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     // Routes refer to secrets by name, and an update of the data renames the replaced version.
     let mut names = VersionNames::new();
     for recorded in &manifest.secrets {
-        if let Some(current) = view.get::<Secret>(&recorded.id) {
+        if let Some(current) = view.get::<Secret>(recorded.id()) {
             names.insert(recorded.name().to_owned(), current.name().to_owned());
         }
     }
@@ -296,7 +297,7 @@ fn write_services(
     let names: BTreeSet<&str> = services.iter().map(|(service, _)| service.name()).collect();
     for service in members::<Service>(&before, writer.stack) {
         if prune && !names.contains(service.name()) {
-            writer.tx.remove::<Service>(&service.id)?;
+            writer.tx.remove::<Service>(service.id())?;
         }
     }
 
@@ -319,9 +320,9 @@ fn write_services(
     let view = writer.tx.view();
     for (service, location) in writer.services.iter().zip(locations) {
         if service.action.is_some() {
-            service::ports::check_conflicts(&before, view, &service.id)
+            service::ports::check_conflicts(&before, view, Id::new(&service.id))
                 .map_err(|error| error.at(location))?;
-            service::addresses::check(&before, view, &service.id)
+            service::addresses::check(&before, view, Id::new(&service.id))
                 .map_err(|error| error.at(location))?;
         }
     }

@@ -90,7 +90,7 @@ pub fn advance(
     let mut stack = stack.clone();
 
     let new_id = context.nth_new_id(SYNC_ID_INDEX);
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     sync_status::advance(stack.follow.get_or_insert_default(), transition, &new_id, now);
     Ok(tx.update(stack)?)
 }

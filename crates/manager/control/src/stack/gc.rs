@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Config, ContainerSpec, Secret, Service, StackManifest, Task};
 use swarm_raft_store::View;
@@ -20,8 +21,8 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
 
     // Forget the files that were removed or have left the stack.
     writer.managed_files.retain(|id| {
-        let owner = view.get::<Secret>(id).map(stack_name);
-        owner.or_else(|| view.get::<Config>(id).map(stack_name)) == Some(stack)
+        let owner = view.get::<Secret>(Id::new(id)).map(stack_name);
+        owner.or_else(|| view.get::<Config>(Id::new(id)).map(stack_name)) == Some(stack)
     });
 
     let mut unused = writer.managed_files.clone();
@@ -42,9 +43,9 @@ fn remove_all<T: Stored>(
     view: &View,
     ids: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
-    for file in ids.iter().filter_map(|id| view.get::<T>(id)) {
+    for file in ids.iter().filter_map(|id| view.get::<T>(Id::new(id))) {
         if check_readable(writer.context.client.as_ref(), file).is_ok() {
-            writer.tx.remove::<T>(file.id().as_str())?;
+            writer.tx.remove::<T>(file.id())?;
             writer.managed_files.remove(file.id().as_str());
         }
     }
@@ -72,7 +73,7 @@ pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<I
         .flat_map(ContainerSpec::file_ids);
     let credentials = in_use::follow_secrets(view)
         .filter_map(|(name, _)| view.by_name::<Secret>(name))
-        .map(|object| object.id().as_str());
+        .map(|secret| secret.id.as_str());
 
     declared.chain(in_services).chain(in_tasks).chain(credentials)
 }

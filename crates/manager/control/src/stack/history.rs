@@ -42,9 +42,9 @@ fn awaits_objects(tx: &Transaction, stack: &Stack) -> bool {
 pub fn remove(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
     let Some(stored) = tx.view().by_name::<Stack>(stack).cloned() else { return Ok(()) };
     for revision in &stored.revisions {
-        tx.remove::<StackManifest>(&revision.manifest_id)?;
+        tx.remove::<StackManifest>(revision.manifest_id())?;
     }
-    Ok(tx.remove::<Stack>(&stored.id)?)
+    Ok(tx.remove::<Stack>(stored.id())?)
 }
 
 /// Returns the stack of each object that the transaction removed from its stack.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
@@ -49,7 +50,7 @@ fn select<'a, T: Stored>(
     stack: &str,
     ids: &BTreeSet<&str>,
 ) -> std::vec::IntoIter<&'a T> {
-    let objects = ids.iter().filter_map(|id| view.get::<T>(id));
+    let objects = ids.iter().filter_map(|id| view.get::<T>(Id::new(id)));
     let mut objects: Vec<&T> = objects.filter(|object| stack_name(*object) == stack).collect();
     objects.sort_by_key(|object| object.name());
     objects.into_iter()
@@ -74,7 +75,7 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
         task.force_update = 0;
         // Refer to networks by name, so that a rollback finds one that has been recreated.
         for attachment in &mut task.networks {
-            if let Some(network) = view.get_including_deleted::<Network>(&attachment.target) {
+            if let Some(network) = view.get_including_deleted::<Network>(attachment.network_id()) {
                 network.spec_name().clone_into(&mut attachment.target);
             }
         }

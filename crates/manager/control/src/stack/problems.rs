@@ -2,6 +2,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::quota::Resource;
+use swarm_api::time::UnixTime;
 use swarm_api::{EventType, Stack, StackQuotaStatus};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -23,7 +24,7 @@ impl Check<View> for Rollbacks {
         &[STACK_ROLLED_BACK]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for stack in view.all::<Stack>() {
             for revision in stack.revisions.iter().filter(|revision| revision.restored > 0) {
                 let cause =
@@ -48,7 +49,7 @@ impl Check<View> for Quotas {
         &[QUOTA_EXCEEDED]
     }
 
-    fn check(&self, view: &View, _now: i64, report: &mut Report) {
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         for status in quota::statuses(view) {
             check_quota(&status, report);
         }

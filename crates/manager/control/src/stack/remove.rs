@@ -58,7 +58,7 @@ fn remove_members<T: Stored>(
     objects.sort_by(|a, b| natural_cmp(a.name(), b.name()));
 
     for object in objects {
-        match remove_one(tx, object.id().as_str()) {
+        match remove_one(tx, object.id()) {
             Ok(()) => response.changes.push(ObjectChange {
                 kind: T::KIND.into(),
                 name: object.name().to_owned(),

@@ -89,14 +89,14 @@ fn push(
     sanitize::truncate_middle(&mut changed, MAX_CHANGED_BYTES);
 
     let number = stack.latest_revision() + 1;
-    let created_at = Some(time::from_nanos(writer.context.clock.now_nanos()));
+    let created_at = Some(writer.context.clock.now().into());
     let manifest_id = manifest.id.clone();
     stack.revisions.push(StackRevision { number, created_at, changed, manifest_id, ..cause });
     writer.tx.create(StackManifest { annotations: annotations("", writer.stack), ..manifest })?;
 
     let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
     for evicted in stack.revisions.drain(..excess) {
-        writer.tx.remove::<StackManifest>(&evicted.manifest_id)?;
+        writer.tx.remove::<StackManifest>(evicted.manifest_id())?;
     }
     Ok(())
 }
@@ -108,14 +108,14 @@ fn annotations(name: &str, stack: &str) -> Option<Annotations> {
 
 /// Returns the manifest of the latest revision.
 pub fn latest_manifest<'v>(view: &'v View, stack: &Stack) -> Option<&'v StackManifest> {
-    view.get(&stack.revisions.last()?.manifest_id)
+    view.get(stack.revisions.last()?.manifest_id())
 }
 
 /// Returns the manifest of revision `number`. The error lists the available revisions.
 pub fn find<'v>(view: &'v View, stack: &str, number: u64) -> Result<&'v StackManifest, ApiError> {
     let revisions = view.by_name::<Stack>(stack).map_or(&[][..], |stack| &stack.revisions);
     if let Some(revision) = revisions.iter().find(|revision| revision.number == number)
-        && let Some(manifest) = view.get(&revision.manifest_id)
+        && let Some(manifest) = view.get(revision.manifest_id())
     {
         return Ok(manifest);
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Config, Secret, Service, StackManifest};
 use swarm_raft_store::View;
@@ -64,7 +65,7 @@ pub fn apply<T: StackFile>(
             .copied()
             .filter(|file| declared.is_version(base, file.name()))
             .collect();
-        writer.managed_files.extend(versions.iter().map(|file| file.id().as_str().to_owned()));
+        writer.managed_files.extend(versions.iter().map(|file| file.id().to_string()));
 
         // As in Docker, an existing object with the declared name joins the stack.
         let mut candidates = versions;
@@ -82,7 +83,7 @@ pub fn apply<T: StackFile>(
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
-                (stored.id().as_str().to_owned(), stored.name().to_owned())
+                (stored.id().to_string(), stored.name().to_owned())
             }
             None if *is_kept => return Err(no_current_version::<T>(base).at(location)),
             None if *is_digest && phase == Phase::Deploy => {
@@ -141,9 +142,9 @@ fn no_current_version<T: Stored>(name: &str) -> ApiError {
 pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Result<(), ApiError> {
     let view = writer.tx.view().clone();
     for file in files {
-        let stored = require::<T>(&view, file.id().as_str(), file.name())?;
+        let stored = require::<T>(&view, file.id(), file.name())?;
         set_labels(writer, stored, file)?;
-        writer.declared_files.insert(file.id().as_str().to_owned());
+        writer.declared_files.insert(file.id().into());
     }
     Ok(())
 }
@@ -153,16 +154,16 @@ pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Resul
 pub fn check_references(view: &View, services: &[Service]) -> Result<(), ApiError> {
     for container in services.iter().filter_map(|service| service.spec.as_ref()?.container()) {
         for secret in &container.secrets {
-            require::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
+            require::<Secret>(view, secret.secret_id(), &secret.secret_name)?;
         }
         for config in &container.configs {
-            require::<Config>(view, &config.config_id, &config.config_name)?;
+            require::<Config>(view, Id::new(&config.config_id), &config.config_name)?;
         }
     }
     Ok(())
 }
 
-fn require<'v, T: Stored>(view: &'v View, id: &str, name: &str) -> Result<&'v T, ApiError> {
+fn require<'v, T: Stored>(view: &'v View, id: &Id<T>, name: &str) -> Result<&'v T, ApiError> {
     view.get::<T>(id).ok_or_else(|| {
         let noun = T::NOUN;
         ApiError::Conflict(format!("{noun} {name} was removed: deploy the stack again instead"))
@@ -177,6 +178,6 @@ fn set_labels<T: StackFile>(
     if stored.labels() == desired.labels() {
         return Ok(());
     }
-    let desired = desired.without_data().with_identity(stored.id().as_str(), stored.name());
+    let desired = desired.without_data().with_identity(stored.id(), stored.name());
     Ok(writer.tx.update(secret_config::relabel(stored, &desired)?)?)
 }

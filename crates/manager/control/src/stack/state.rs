@@ -35,12 +35,8 @@ fn identify(view: &View, stack: &str) -> String {
     for network in members::<Network>(view, stack) {
         parts.push(hash((&network.id, network.spec.as_ref().map(Message::encode_to_vec))));
     }
-    parts.extend(
-        members::<Secret>(view, stack).map(|secret| hash((secret.id().as_str(), secret.labels()))),
-    );
-    parts.extend(
-        members::<Config>(view, stack).map(|config| hash((config.id().as_str(), config.labels()))),
-    );
+    parts.extend(members::<Secret>(view, stack).map(|secret| hash((secret.id(), secret.labels()))));
+    parts.extend(members::<Config>(view, stack).map(|config| hash((config.id(), config.labels()))));
 
     parts.sort_unstable();
     format!("{revision}-{:016x}", hash(parts))

@@ -1,5 +1,6 @@
 //! State transitions of a followed stack. Pure.
 
+use swarm_api::time::UnixTime;
 use swarm_rpc::prelude::*;
 
 /// Limits of the messages in a status. Their text comes from the repository.
@@ -25,7 +26,7 @@ pub enum Transition<'a> {
 }
 
 /// Applies `transition`. If it invalidates running syncs, `new_id` becomes the sync ID.
-pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &str, now: i64) {
+pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &str, now: UnixTime) {
     let (is_request, invalidates) = match transition {
         Transition::Restart | Transition::Redeploy => (true, true),
         Transition::Poll => (true, false),
@@ -45,7 +46,7 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
     let Some(state) = record(status, transition, now) else { return };
     if state != status.state() || status.changed_at.is_none() {
         status.set_state(state);
-        status.changed_at = Some(time::from_nanos(now));
+        status.changed_at = Some(now.into());
     }
 
     // Clear the details that belong to other states.
@@ -61,7 +62,11 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
 }
 
 /// Stores the details of `transition` and returns the new state, or `None` if the status is not affected.
-fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Option<SyncState> {
+fn record(
+    status: &mut FollowStatus,
+    transition: Transition<'_>,
+    now: UnixTime,
+) -> Option<SyncState> {
     Some(match transition {
         Transition::Redeploy | Transition::Poll => return None,
         Transition::Restart => {
@@ -75,7 +80,7 @@ fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Op
         Transition::Applied(attempt, revision) => {
             status.completed_requests = status.completed_requests.max(attempt.requests);
             status.applied_commit.clone_from(&attempt.commit);
-            status.applied_at = Some(time::from_nanos(now));
+            status.applied_at = Some(now.into());
             status.applied_revision = revision;
             let warnings = attempt.warnings.iter().take(MAX_WARNINGS);
             status.warnings = warnings.map(|text| to_stored(text, MAX_WARNING_BYTES)).collect();
@@ -86,7 +91,7 @@ fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Op
             let error = SyncError {
                 commit: attempt.commit.clone(),
                 message: to_stored(error, MAX_ERROR_BYTES),
-                occurred_at: Some(time::from_nanos(now)),
+                occurred_at: Some(now.into()),
             };
             if outcome != SyncOutcome::Started {
                 status.completed_requests = status.completed_requests.max(attempt.requests);

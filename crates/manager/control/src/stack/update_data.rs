@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{ChangeAction, ContainerSpec, HttpRoute, Secret, Service, Stack};
 use swarm_raft_store::{Transaction, View};
@@ -48,7 +49,7 @@ pub async fn update_data<T: StackFile>(
 
     match committed {
         Some(response) => Ok(response),
-        None => earlier_response::<T>(&context.store.view(), reference, &new_id),
+        None => earlier_response::<T>(&context.store.view(), reference, Id::new(&new_id)),
     }
 }
 
@@ -83,8 +84,8 @@ pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Resul
     let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
     for file in members::<T>(&view, stack_name(removed)).filter(|f| f.version_of() == reference) {
         let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id().as_str()));
-        if !is_managed && T::services_using(&view, file.id().as_str()).is_empty() {
-            tx.remove::<T>(file.id().as_str())?;
+        if !is_managed && T::services_using(&view, file.id()).is_empty() {
+            tx.remove::<T>(file.id())?;
         }
     }
     Ok(())
@@ -130,7 +131,7 @@ fn replace<T: StackFile>(
     let existing = same
         .into_iter()
         .find(|file| file.name() == name || (users.is_empty() && is_deployed(before, *file)));
-    let id = existing.map_or(new.id().as_str(), |file| file.id().as_str()).to_owned();
+    let id = existing.map_or(new.id(), |file| file.id()).to_owned();
     let created = existing.is_none();
     if created {
         take_name(tx, new, &versions)?;
@@ -149,14 +150,14 @@ fn replace<T: StackFile>(
         record(context, tx, before, stacks, &stale, format!("update {} {name}", T::NOUN))?;
         remove_unused(tx, &versions, &id)?;
     }
-    Ok(UpdateDataResponse { id, name, created, services })
+    Ok(UpdateDataResponse { id: id.into(), name, created, services })
 }
 
 /// Returns whether `file` is a version that a deployment has selected and that services use.
 fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
     let stack = view.by_name::<Stack>(stack_name(file));
     stack.is_some_and(|stack| stack.managed_files.iter().any(|id| id == file.id().as_str()))
-        && !T::services_using(view, file.id().as_str()).is_empty()
+        && !T::services_using(view, file.id()).is_empty()
 }
 
 /// Returns the services whose spec references one of `ids`, sorted by name.
@@ -205,7 +206,7 @@ fn retarget<T: StackFile>(
 
     let routes = spec.iter_mut().flat_map(|spec| &mut spec.routes);
     for secret in routes.flat_map(HttpRoute::secret_names_mut) {
-        if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id().as_str())) {
+        if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id.as_str())) {
             name.clone_into(secret);
         }
     }
@@ -260,8 +261,8 @@ fn remove_unused<T: StackFile>(
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
     let used: BTreeSet<&str> = gc::references(&view, None).chain([current]).collect();
-    let ids = versions.iter().map(|file| file.id().as_str());
-    for id in ids.filter(|id| !used.contains(id) && view.get::<T>(id).is_some()) {
+    let ids = versions.iter().map(|file| file.id());
+    for id in ids.filter(|id| !used.contains(id.as_str()) && view.get::<T>(id).is_some()) {
         tx.remove::<T>(id)?;
     }
     Ok(())
@@ -271,7 +272,7 @@ fn remove_unused<T: StackFile>(
 fn earlier_response<T: StackFile>(
     view: &View,
     reference: &str,
-    new_id: &str,
+    new_id: &Id<T>,
 ) -> Result<UpdateDataResponse, ApiError> {
     let created = view.get::<T>(new_id);
     let file = match created {
@@ -288,7 +289,7 @@ fn earlier_response<T: StackFile>(
         })
         .collect();
     Ok(UpdateDataResponse {
-        id: file.id().as_str().to_owned(),
+        id: file.id().into(),
         name: base_name(file).to_owned(),
         created: created.is_some(),
         services,

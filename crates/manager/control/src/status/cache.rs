@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_api::{Service, ServiceCounts, ServiceStatus};
 use swarm_raft_store::{TaskSummary, View};
@@ -18,7 +19,9 @@ type Inputs = (u64, TaskSummary, ServiceCounts);
 
 /// Statuses by service ID, for the committed views of one store. Clones share the same entries.
 #[derive(Clone, Default)]
-pub(crate) struct StatusCache(Arc<Mutex<HashMap<String, (Inputs, ServiceStatus)>>>);
+pub(crate) struct StatusCache(Arc<Mutex<Entries>>);
+
+type Entries = HashMap<IdBuf<Service>, (Inputs, ServiceStatus)>;
 
 impl StatusCache {
     /// Returns the status of `service` in `view`.
@@ -32,13 +35,13 @@ impl StatusCache {
         service: &Service,
         compute: impl FnOnce() -> ServiceStatus,
     ) -> ServiceStatus {
-        let summary = view.task_summary(&service.id);
+        let summary = view.task_summary(service.id());
         if summary.total < MIN_TASKS {
             return compute();
         }
 
         let inputs = (service.version(), summary, task_counts(view, service));
-        if let Some((cached_inputs, status)) = self.0.lock().get(&service.id)
+        if let Some((cached_inputs, status)) = self.0.lock().get(service.id())
             && *cached_inputs == inputs
         {
             return status.clone();
@@ -50,7 +53,7 @@ impl StatusCache {
         if entries.len() > 2 * view.count::<Service>() {
             entries.retain(|id, _| view.get::<Service>(id).is_some());
         }
-        entries.insert(service.id.clone(), (inputs, status.clone()));
+        entries.insert(service.id().to_owned(), (inputs, status.clone()));
         status
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
 
     // Canary tasks replace nothing until they are promoted.
     let tasks = view
-        .tasks_by_service(&service.id)
+        .tasks_by_service(service.id())
         .filter(|task| service.is_current_task(task) && !task.canary);
     let slots = slot::group(tasks);
     let restart = service.restart_policy();

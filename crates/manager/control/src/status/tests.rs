@@ -1,6 +1,8 @@
 //! Status tests on a store without Raft.
 
+use swarm_api::id::Id;
 use swarm_api::rollout_status::State;
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_raft_store::{Store, StoreError};
 
@@ -46,9 +48,15 @@ fn failed() -> Task {
 /// Returns a store with the service and its tasks, which are created in order.
 async fn store_with(service: &Service, tasks: &[Task]) -> Store {
     let store = Store::standalone();
-    store.transact::<_, StoreError>(0, |tx| tx.create(service.clone())).await.unwrap();
+    store
+        .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(service.clone()))
+        .await
+        .unwrap();
     for task in tasks {
-        store.transact::<_, StoreError>(0, |tx| tx.create(task.clone())).await.unwrap();
+        store
+            .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(task.clone()))
+            .await
+            .unwrap();
     }
     store
 }
@@ -127,7 +135,7 @@ async fn job_follows_run_state_and_is_never_degraded() {
 
 #[tokio::test]
 async fn failing_slot_reports_last_error_and_retry_time() {
-    let retry_at = Some(time::from_nanos(90));
+    let retry_at = Some(UnixTime::from_nanos(90).into());
     let next = task(1, TaskState::Ready, TaskState::Ready);
     let next = Task { consecutive_failures: 3, start_after: retry_at, ..next };
     let status = status(&replicated(RestartCondition::Any, 0), &[failed(), next]).await;
@@ -139,11 +147,17 @@ async fn failing_slot_reports_last_error_and_retry_time() {
 async fn node_change_affects_services_only_if_counts_can_change() {
     let store = store_with(&replicated(RestartCondition::Any, 0), &[running()]).await;
     let node = Node { id: "n".into(), ..Node::default() };
-    store.transact::<_, StoreError>(0, |tx| tx.create(node.clone())).await.unwrap();
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(node.clone())).await.unwrap();
     let mut commits = store.subscribe();
     let mut statuses_after = async |status: NodeStatus| {
-        let node = Node { status: Some(status), ..store.view().get::<Node>("n").unwrap().clone() };
-        store.transact::<_, StoreError>(0, |tx| tx.update(node.clone())).await.unwrap();
+        let node = Node {
+            status: Some(status),
+            ..store.view().get::<Node>(Id::new("n")).unwrap().clone()
+        };
+        store
+            .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.update(node.clone()))
+            .await
+            .unwrap();
         let commit = commits.next().await.unwrap();
         let (view, other) = (store.view(), ["other".to_owned()].into());
         assert!(affected_statuses(&view, commit.changes.iter(), Some(&other)).is_empty());
@@ -163,7 +177,7 @@ async fn cached_status_is_computed_once_per_change() {
     let (cache, computed) = (StatusCache::default(), std::cell::Cell::new(0));
     let check = |expected: u32| {
         let view = store.view();
-        let service = view.get::<Service>("s").unwrap();
+        let service = view.get::<Service>(Id::new("s")).unwrap();
         let compute = || {
             computed.set(computed.get() + 1);
             service_status(&view, service)
@@ -173,16 +187,19 @@ async fn cached_status_is_computed_once_per_change() {
     };
     check(1);
     let other = Task { service_id: "other".into(), ..running() };
-    store.transact::<_, StoreError>(0, |tx| tx.create(other.clone())).await.unwrap();
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(other.clone())).await.unwrap();
     check(1);
-    let moved = Task { slot: 2, ..store.view().get::<Task>(&tasks[0].id).unwrap().clone() };
-    store.transact::<_, StoreError>(0, |tx| tx.update(moved.clone())).await.unwrap();
+    let moved = Task { slot: 2, ..store.view().get::<Task>(tasks[0].id()).unwrap().clone() };
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.update(moved.clone())).await.unwrap();
     check(2);
-    store.transact::<_, StoreError>(0, |tx| tx.remove::<Task>(&tasks[1].id)).await.unwrap();
+    store
+        .transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.remove::<Task>(tasks[1].id()))
+        .await
+        .unwrap();
     check(3);
     let status = Some(NodeStatus { state: NodeState::NodeDown.into(), ..NodeStatus::default() });
     let node = Node { id: "n".into(), status, ..Node::default() };
-    store.transact::<_, StoreError>(0, |tx| tx.create(node.clone())).await.unwrap();
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(node.clone())).await.unwrap();
     check(4);
     check(4);
 }

@@ -2,6 +2,7 @@
 //! task's node applies the change. Replacement tasks are not connected; add the network to the service spec for that.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::View;
@@ -103,7 +104,7 @@ fn load_result(
     network: &str,
 ) -> Result<(Task, String), ApiError> {
     match committed {
-        Some((task_id, network_id)) => Ok((context.read_back(&task_id)?, network_id)),
+        Some((task_id, network_id)) => Ok((context.read_back(Id::new(&task_id))?, network_id)),
         None => {
             let view = context.store.view();
             Ok((find::task(&view, task)?.clone(), view.resolve::<Network>(network)?.id.clone()))
@@ -154,7 +155,7 @@ fn resolve_attachable<'v>(
     }
 
     let attached =
-        task.networks.iter().filter_map(|existing| view.get::<Network>(&existing.network_id));
+        task.networks.iter().filter_map(|existing| view.get::<Network>(existing.network_id()));
     if let Some((other, subnet, other_subnet)) = network::find_overlap(network, attached) {
         return Err(ApiError::Conflict(format!(
             "task {task_name} cannot connect to both network {name} and network {}: subnets \

@@ -1,6 +1,7 @@
 //! Resolves tasks by ID, name or container name.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Node, Service, Task};
 use swarm_raft_store::{ResolveError, View};
@@ -26,7 +27,7 @@ fn find_service_or_task<'v>(
     if let Some((service, slot)) = reference.split_once('.') {
         let service = view.resolve::<Service>(service)?;
         let task = view
-            .tasks_by_service(&service.id)
+            .tasks_by_service(service.id())
             .filter(|task| is_in_slot(view, task, slot))
             .max_by_key(|task| (is_live(task), task.created_index(), &task.id));
         return Ok(task.map(|task| (service, Some(task))));
@@ -38,7 +39,7 @@ fn find_service_or_task<'v>(
         Err(_) => {
             let task = view.resolve::<Task>(reference)?;
             // The tasks of a removed service are about to be removed too.
-            let service = view.get::<Service>(&task.service_id);
+            let service = view.get::<Service>(task.service_id());
             Ok(service.map(|service| (service, Some(task))))
         }
     }
@@ -48,21 +49,20 @@ fn find_service_or_task<'v>(
 /// hostname.
 fn is_in_slot(view: &View, task: &Task, slot: &str) -> bool {
     if task.slot == 0 {
-        task.node_id == slot || owns_hostname(view, &task.node_id, slot)
+        task.node_id == slot || owns_hostname(view, task, slot)
     } else {
         slot.parse() == Ok(task.slot)
     }
 }
 
-/// Returns whether `hostname` refers to this node. A node that reports another node's hostname does not own it.
-fn owns_hostname(view: &View, node_id: &str, hostname: &str) -> bool {
-    view.get::<Node>(node_id)
-        .is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
+/// Returns whether `hostname` refers to the task's node. A node that reports another node's hostname does not own it.
+fn owns_hostname(view: &View, task: &Task, hostname: &str) -> bool {
+    view.node_of(task).is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
 }
 
 /// Finds a task by its container name, such as `web.1.ID`.
 pub fn by_container_name<'v>(view: &'v View, name: &str) -> Option<&'v Task> {
-    view.get::<Task>(name.rsplit_once('.')?.1)
+    view.get::<Task>(Id::new(name.rsplit_once('.')?.1))
 }
 
 /// Resolves a task by ID, name (`web.1`) or container name (`web.1.ID`).
@@ -86,6 +86,11 @@ pub fn is_live(task: &Task) -> bool {
 }
 
 /// Returns the node's hostname, or its ID if the node no longer exists.
-pub fn hostname(view: &View, node_id: &str) -> String {
-    view.get::<Node>(node_id).map_or(node_id, Node::hostname).to_owned()
+pub fn hostname(view: &View, node_id: &Id<Node>) -> String {
+    view.get::<Node>(node_id).map_or(node_id.as_str(), Node::hostname).to_owned()
+}
+
+/// Like [`hostname`] for the task's node. The text is empty if the task has no node.
+pub fn task_hostname(view: &View, task: &Task) -> String {
+    task.node_id().map(|node_id| hostname(view, node_id)).unwrap_or_default()
 }

@@ -123,8 +123,8 @@ pub fn web_files(context: &ControlContext) -> [String; 2] {
     let view = context.store.view();
     let service = stored::<Service>(context, "shop_web");
     let container = service.spec.as_ref().unwrap().container().unwrap();
-    let secret = view.get::<Secret>(&container.secrets[0].secret_id).unwrap().spec.clone();
-    let config = view.get::<Config>(&container.configs[0].config_id).unwrap().spec.clone();
+    let secret = view.get::<Secret>(container.secrets[0].secret_id()).unwrap().spec.clone();
+    let config = view.get::<Config>(container.configs[0].config_id()).unwrap().spec.clone();
     [secret.unwrap().data, config.unwrap().data].map(|data| String::from_utf8(data).unwrap())
 }
 

@@ -1,7 +1,9 @@
 //! Nodes with managed volumes, and requests about them.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_rpc::prelude::*;
 use swarm_spec::mount;
 
@@ -16,8 +18,8 @@ pub fn message<T>(result: Result<T, ApiError>) -> String {
 }
 
 pub async fn edit<T: Stored>(context: &ControlContext, id: &str, change: impl Fn(&mut T) + Sync) {
-    let write = context.store.transact(0, |tx| {
-        let mut object = tx.view().get::<T>(id).cloned().unwrap();
+    let write = context.store.transact(UnixTime::EPOCH, |tx| {
+        let mut object = tx.view().get::<T>(Id::new(id)).cloned().unwrap();
         change(&mut object);
         tx.update(object)
     });
@@ -31,7 +33,7 @@ pub async fn add_nodes(context: &ControlContext) {
         let status = Some(NodeStatus { state: NodeState::NodeReady.into(), ..Default::default() });
         let spec = Some(NodeSpec::default());
         let node = Node { id: id.into(), spec, description, status, ..Node::default() };
-        context.store.transact(0, |tx| tx.create(node.clone())).await.unwrap();
+        context.store.transact(UnixTime::EPOCH, |tx| tx.create(node.clone())).await.unwrap();
     }
 }
 
@@ -51,7 +53,7 @@ pub async fn add_volume(context: &ControlContext, name: &str) {
         condition: VolumeCondition::Present.into(),
         ..Volume::default()
     };
-    context.store.transact(0, |tx| tx.create(volume.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(volume.clone())).await.unwrap();
 }
 
 pub fn stored(context: &ControlContext, name: &str) -> Volume {

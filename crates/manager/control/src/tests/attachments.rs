@@ -54,7 +54,7 @@ async fn report_running(context: &ControlContext, task: &Task, connected: &str) 
     swarm_orchestrator::task_status::record_task_statuses(
         &context.store,
         &context.clock,
-        &[(&task.node_id, &update)],
+        &[(task.node_id().unwrap(), &update)],
     )
     .await
     .unwrap();
@@ -76,7 +76,7 @@ async fn task_and_node_hold_addresses_while_connected() {
     assert_eq!(nodes(), [task.node_id.as_str()]);
     converge(&context).await;
     assert_eq!(
-        context.read_back::<Task>(&task.id).unwrap().networks,
+        context.read_back::<Task>(task.id()).unwrap().networks,
         task.networks,
         "reconciler should not modify attachments"
     );
@@ -92,7 +92,7 @@ async fn task_and_node_hold_addresses_while_connected() {
     assert_eq!(nodes().len(), 1, "container should still hold the address");
     report_running(&context, &task, "").await;
     converge(&context).await;
-    assert_eq!(context.read_back::<Task>(&task.id).unwrap().networks.len(), 1);
+    assert_eq!(context.read_back::<Task>(task.id()).unwrap().networks.len(), 1);
     assert!(nodes().is_empty());
     network::remove(&context, request()).await.unwrap();
 }

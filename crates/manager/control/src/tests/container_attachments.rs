@@ -1,5 +1,6 @@
 //! Standalone containers attached to swarm networks.
 
+use swarm_api::id::Id;
 use swarm_orchestrator::testing::{World, on_network};
 use tonic::Code;
 
@@ -35,7 +36,7 @@ async fn sync(
     base_version: u64,
     attachments: Vec<ContainerAttachment>,
 ) -> SyncAttachmentsResponse {
-    service.sync(node, SyncAttachmentsRequest { base_version, attachments }).await.unwrap()
+    service.sync(Id::new(node), SyncAttachmentsRequest { base_version, attachments }).await.unwrap()
 }
 
 fn attachment_service(world: &World) -> AttachmentService {
@@ -95,7 +96,7 @@ async fn rejects_invalid_attachments_individually() {
     let world = world_with_networks();
     world.create_network("lan", |spec| (spec.attachable, spec.driver) = (true, "macvlan".into()));
     let service = attachment_service(&world);
-    let gateway = world.store.view().get::<Network>("app").unwrap().gateway.clone();
+    let gateway = world.store.view().get::<Network>(Id::new("app")).unwrap().gateway.clone();
     let attachments = vec![
         new_attachment("c1", "closed"),
         new_attachment("c2", "nowhere"),

@@ -2,9 +2,11 @@
 
 use swarm_access::audit::Recorder;
 use swarm_access::managers::Managers;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     AuditEvent, ContainerAttachment, ContainerStatus, IpamConfig, Network, Node, NodeDescription,
-    NodeRole, Platform, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey, feature_gate, id, time,
+    NodeRole, Platform, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey, feature_gate, id,
 };
 use swarm_dispatcher::testing::{Agent, TestDispatcher, clock, request_from, start_dispatcher};
 use swarm_orchestrator::testing::{World, as_global, on_network, publish_port, task_template};
@@ -133,7 +135,7 @@ impl Fixture {
 
     /// Returns the ID of the node's first task.
     fn first_task_id(&self, node: &str) -> String {
-        self.world.store.view().tasks_by_node(node).next().unwrap().id.clone()
+        self.world.store.view().tasks_by_node(Id::new(node)).next().unwrap().id.clone()
     }
 
     async fn attach(
@@ -143,7 +145,7 @@ impl Fixture {
     ) -> SyncAttachmentsResponse {
         let base_version = self.world.get_node(node).attachments_version;
         self.attachments
-            .sync(node, SyncAttachmentsRequest { base_version, attachments })
+            .sync(Id::new(node), SyncAttachmentsRequest { base_version, attachments })
             .await
             .unwrap()
     }
@@ -236,7 +238,14 @@ async fn worker_cannot_exhaust_or_expand_network() {
             []
         );
         assert!(
-            fixture.world.store.view().get::<Network>(network).unwrap().extra_subnets.is_empty()
+            fixture
+                .world
+                .store
+                .view()
+                .get::<Network>(Id::new(network))
+                .unwrap()
+                .extra_subnets
+                .is_empty()
         );
     }
 }
@@ -271,7 +280,7 @@ async fn worker_audit_events_are_attributed_and_bounded() {
     let managers = Managers::Standalone;
     let service = AuditService { store, managers, recorder: recorder.clone(), clock: clock() };
     let forged_event = |number: usize| AuditEvent {
-        timestamp: Some(time::from_nanos(i64::MAX)),
+        timestamp: Some(UnixTime::MAX.into()),
         user: "root@m1".into(),
         node: "m1".into(),
         reported_by: VICTIM.into(),

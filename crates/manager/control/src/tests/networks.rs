@@ -1,5 +1,7 @@
 //! Network requests: subnet validation, expansion and removal.
 
+use swarm_api::id::Id;
+
 use super::*;
 
 fn service_request(name: &str, networks: &[&str]) -> CreateServiceRequest {
@@ -45,7 +47,7 @@ async fn allows_overlap_unless_service_uses_both() {
     service::create(&context, service_request("one", &["back"])).await.unwrap();
     context
         .write(|tx| {
-            let mut ingress = tx.view().get::<Network>("in").cloned().unwrap();
+            let mut ingress = tx.view().get::<Network>(Id::new("in")).cloned().unwrap();
             ingress.subnet = "10.0.0.0/20".into();
             Ok(tx.update(ingress)?)
         })
@@ -208,7 +210,7 @@ async fn subnets_can_expand_but_not_shrink() {
     let created = create_network(&context, "front", "10.9.0.0/24").await.unwrap();
     context
         .write(|tx| {
-            let mut network = tx.view().get::<Network>(&created.id).cloned().unwrap();
+            let mut network = tx.view().get::<Network>(created.id()).cloned().unwrap();
             (network.subnet, network.gateway) = ("10.9.0.0/24".into(), "10.9.0.1".into());
             Ok(tx.update(network)?)
         })
@@ -263,5 +265,5 @@ async fn removed_network_name_is_reusable_immediately() {
     let new = create_network(&context, "net", "").await.unwrap();
     assert_ne!(new.id, old.id);
     service::create(&context, service_request("web", &["net"])).await.unwrap();
-    assert!(context.store.view().services_using_network(&old.id).next().is_none());
+    assert!(context.store.view().services_using_network(old.id()).next().is_none());
 }

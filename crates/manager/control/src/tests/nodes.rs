@@ -1,5 +1,7 @@
 //! Node requests: demotion, removal and labels.
 
+use swarm_api::id::Id;
+
 use super::*;
 
 fn node_with_role(id: &str, role: NodeRole, state: NodeState) -> Node {
@@ -16,7 +18,7 @@ fn node_with_role(id: &str, role: NodeRole, state: NodeState) -> Node {
 
 async fn add_node(context: &ControlContext, node: Node) -> Node {
     context.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();
-    context.read_back(&node.id).unwrap()
+    context.read_back(node.id()).unwrap()
 }
 
 #[tokio::test]
@@ -47,9 +49,9 @@ async fn removal_revokes_node_and_orphans_tasks() {
     assert!(error.to_string().contains("is not down and can't be removed"), "{error}");
     node::remove(&context, removal(true)).await.unwrap();
     let view = context.view().await.unwrap();
-    assert!(view.get::<Node>("w1").is_none());
-    assert_eq!(view.get::<Task>("t1").unwrap().state(), TaskState::Orphaned);
-    assert!(swarm_access::authorize::is_removed(&view, "w1"));
+    assert!(view.get::<Node>(Id::new("w1")).is_none());
+    assert_eq!(view.get::<Task>(Id::new("t1")).unwrap().state(), TaskState::Orphaned);
+    assert!(swarm_access::authorize::is_removed(&view, Id::new("w1")));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Placement explanations and dry runs, which must match the reconciler and perform no writes.
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -53,16 +55,16 @@ fn placements(response: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
 
 /// Runs the reconciler on the real store until it converges.
 pub async fn converge(context: &ControlContext) {
-    let (now, cancel) = (context.clock.now_nanos(), CancellationToken::new());
+    let (now, cancel) = (context.clock.now(), CancellationToken::new());
     assert!(swarm_orchestrator::simulate(&context.store, now, &cancel).await.unwrap());
 }
 
 #[tokio::test]
 async fn canceled_simulation_stops_before_convergence() {
     let (store, cancel) = (swarm_raft_store::Store::standalone(), CancellationToken::new());
-    assert!(swarm_orchestrator::simulate(&store, 0, &cancel).await.unwrap());
+    assert!(swarm_orchestrator::simulate(&store, UnixTime::EPOCH, &cancel).await.unwrap());
     cancel.cancel();
-    assert!(!swarm_orchestrator::simulate(&store, 0, &cancel).await.unwrap());
+    assert!(!swarm_orchestrator::simulate(&store, UnixTime::EPOCH, &cancel).await.unwrap());
 }
 
 #[tokio::test]
@@ -97,7 +99,7 @@ async fn dry_run_update_reports_only_changed_tasks() {
     let created =
         create_service(&context, spec_with_reservation("web", 2, 60 << 20)).await.unwrap();
     converge(&context).await;
-    let service: Service = context.read_back(&created.id).unwrap();
+    let service: Service = context.read_back(created.id()).unwrap();
     let scale_up = update_request(&service, spec_with_reservation("web", 3, 60 << 20));
     let response = simulate(&context, Change::UpdateService(scale_up)).await;
     assert_eq!((placements(&response), response.unchanged), (vec![("web.3", "", "")], 2));
@@ -161,7 +163,7 @@ async fn quorum_loss_prevents_rescheduling() {
         let context = context_with_nodes(&[("n1", 0), ("n2", 0), ("n3", 0)]).await;
         for id in ["n1", "n2", "n3"].iter().take(managers) {
             let promote = |tx: &mut Transaction| {
-                let mut node = tx.view().get::<Node>(id).cloned().unwrap();
+                let mut node = tx.view().get::<Node>(Id::new(id)).cloned().unwrap();
                 node.set_role(NodeRole::Manager);
                 Ok(tx.update(node)?)
             };
@@ -307,7 +309,7 @@ async fn global_desired_count_ignores_task_failures() {
     assert_eq!(counts().await, (0, 2), "before tasks are created");
     converge(&context).await;
     assert_eq!(counts().await, (2, 2));
-    let tasks: Vec<Task> = context.store.view().tasks_by_service(&service.id).cloned().collect();
+    let tasks: Vec<Task> = context.store.view().tasks_by_service(service.id()).cloned().collect();
     for mut task in tasks {
         task.status.get_or_insert_default().set_state(TaskState::Rejected);
         context.write(|tx| Ok(tx.update(task.clone())?)).await.unwrap();

@@ -1,5 +1,8 @@
 //! Service requests: validation, storage, rollback and removal.
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+
 use super::*;
 
 #[tokio::test]
@@ -183,8 +186,8 @@ async fn reconciler_removes_tasks_of_removed_service() {
     let request = RemoveServiceRequest { service: "web".into() };
     service::remove(&context, request).await.unwrap();
     let view = context.view().await.unwrap();
-    assert!(view.get::<Service>(&web.id).is_none());
-    let plan = swarm_orchestrator::compute_plan(&view, 0, &mut id::random_id);
+    assert!(view.get::<Service>(web.id()).is_none());
+    let plan = swarm_orchestrator::compute_plan(&view, UnixTime::EPOCH, &mut id::random_id);
     assert_eq!(plan.updated_tasks[0].desired_state(), TaskState::Remove);
 }
 
@@ -210,10 +213,11 @@ async fn removes_large_service_across_multiple_commits() {
     service::remove(&context, RemoveServiceRequest { service: "web".into() }).await.unwrap();
     let mut passes = 0;
     let is_remaining = |t: &&Task| t.desired_state() < TaskState::Remove;
-    let remaining = || context.store.view().tasks_by_service(&web.id).filter(is_remaining).count();
+    let remaining = || context.store.view().tasks_by_service(web.id()).filter(is_remaining).count();
     while remaining() > 0 {
         let write = |tx: &mut Transaction| {
-            let mut plan = swarm_orchestrator::compute_plan(tx.view(), 0, &mut id::random_id);
+            let mut plan =
+                swarm_orchestrator::compute_plan(tx.view(), UnixTime::EPOCH, &mut id::random_id);
             Ok(plan.apply(tx)?)
         };
         context.write(write).await.unwrap();
@@ -239,7 +243,7 @@ async fn rollback_target_keeps_objects_in_use() {
     let set_update_state = async |state: UpdateState| {
         context
             .write(|tx| {
-                let mut service = tx.view().get::<Service>(&first.id).cloned().unwrap();
+                let mut service = tx.view().get::<Service>(first.id()).cloned().unwrap();
                 service.update_status =
                     Some(UpdateStatus { state: state.into(), ..Default::default() });
                 Ok(tx.update(service)?)
@@ -285,7 +289,7 @@ async fn swapping_ports_requires_batch_update() {
         service::batch_update(&context, request).await.unwrap();
         super::placement::converge(&context).await;
         let ports = |id: &str| {
-            let service = context.store.view().get::<Service>(id).cloned().unwrap();
+            let service = context.store.view().get::<Service>(Id::new(id)).cloned().unwrap();
             service.endpoint.unwrap().ports.iter().map(|p| p.published).collect::<Vec<_>>()
         };
         assert_eq!((ports(&blue.id), ports(&green.id)), (vec![8312], vec![8311]), "{mode:?}");
@@ -342,7 +346,7 @@ async fn dry_run_succeeds_after_status_update() {
     let context = test_context().await;
     let web = create_service(&context, spec("web")).await.unwrap();
     let updating = Service { update_status: Some(UpdateStatus::default()), ..web.clone() };
-    context.store.transact(0, |tx| tx.update(updating.clone())).await.unwrap();
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(updating.clone())).await.unwrap();
     let update = update_request(&web, ServiceSpec { priority: 1, ..spec("web") });
     let change = Some(simulate_change_request::Change::UpdateService(update));
     let request = SimulateChangeRequest { change, validate_only: false };

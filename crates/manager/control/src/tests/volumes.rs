@@ -1,5 +1,6 @@
 //! Volume requests: moves, abandonment and removal.
 
+use swarm_api::time::UnixTime;
 use swarm_problem::Check;
 
 use super::*;
@@ -39,7 +40,8 @@ async fn data_is_given_up_only_on_request() {
     let request = AbandonVolumeRequest { volume: "data".into(), force: false };
     assert!(message(abandon::abandon(&context, request.clone()).await).contains("use --force"));
     set_down(&context, "a").await;
-    let problems = volume::problems::VolumePlacement.problems(&context.store.view(), 0);
+    let problems =
+        volume::problems::VolumePlacement.problems(&context.store.view(), UnixTime::EPOCH);
     assert!(
         matches!(&problems[..], [problem] if problem.subject() == "volume data"),
         "{problems:?}"

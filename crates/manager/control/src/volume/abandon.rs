@@ -13,7 +13,7 @@ pub async fn abandon(
     context: &ControlContext,
     request: AbandonVolumeRequest,
 ) -> Result<AbandonVolumeResponse, ApiError> {
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     let volume = context
         .update_object(&request.volume, |tx| {
@@ -32,7 +32,7 @@ pub async fn abandon(
             volume.size_bytes = 0;
             volume.set_condition(VolumeCondition::New);
 
-            let id = volume.id.clone();
+            let id = volume.id().to_owned();
             tx.update(volume)?;
             Ok(id)
         })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use prost_types::Timestamp;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::*;
 
 /// Time after its due time at which a backup or verification that has not started is overdue. Allows for queuing.
@@ -21,7 +21,12 @@ pub struct Health {
 }
 
 impl Health {
-    fn new(succeeded_at: Option<Timestamp>, error: &str, due: Option<Timestamp>, now: i64) -> Self {
+    fn new(
+        succeeded_at: Option<Timestamp>,
+        error: &str,
+        due: Option<Timestamp>,
+        now: UnixTime,
+    ) -> Self {
         Self {
             succeeded_at,
             error: if error.is_empty() { None } else { Some(error.to_owned()) },
@@ -42,22 +47,21 @@ impl Health {
 }
 
 /// Returns the time since `due`, rounded down to minutes, if it exceeds the grace period.
-fn overdue_by(due: &Timestamp, now: i64) -> Option<Duration> {
-    let delay_nanos = u64::try_from(now.saturating_sub(to_nanos(due))).ok()?;
-    let delay = Duration::from_nanos(delay_nanos);
+fn overdue_by(due: &Timestamp, now: UnixTime) -> Option<Duration> {
+    let delay = now.saturating_duration_since(due.into());
 
     (delay > GRACE_PERIOD).then(|| Duration::from_secs(delay.as_secs() / 60 * 60))
 }
 
 /// Returns the state of the volume's backups.
-pub fn of_backups(volume: &Volume, now: i64) -> Health {
+pub fn of_backups(volume: &Volume, now: UnixTime) -> Health {
     let Some(status) = &volume.backup else { return Health::default() };
     let succeeded_at = status.last.as_ref().and_then(|backup| backup.created_at);
     Health::new(succeeded_at, &status.error, status.next_backup_at, now)
 }
 
 /// Returns the state of the volume's verifications.
-pub fn of_verifications(volume: &Volume, now: i64) -> Health {
+pub fn of_verifications(volume: &Volume, now: UnixTime) -> Health {
     let Some(status) = &volume.backup else { return Health::default() };
     Health::new(status.verified_at, &status.verify_error, status.next_verify_at, now)
 }
@@ -76,7 +80,7 @@ pub fn retention_error(volume: &Volume) -> Option<String> {
 }
 
 /// Describes the problems of the volume's backups and verifications.
-pub fn backup_problems(volume: &Volume, now: i64) -> Vec<String> {
+pub fn backup_problems(volume: &Volume, now: UnixTime) -> Vec<String> {
     let mut problems = of_backups(volume, now).problems("backup");
     problems.extend(retention_error(volume));
     problems.extend(of_verifications(volume, now).problems("verification"));
@@ -94,8 +98,8 @@ mod tests {
             let progress = Some(VolumeProgress { error: error.into(), ..Default::default() });
             volume.operation =
                 Some(VolumeOperation { kind: kind.into(), progress, ..Default::default() });
-            volume.end_operation(VolumePhase::Succeeded, "", 0);
-            backup_problems(&volume, 0)
+            volume.end_operation(VolumePhase::Succeeded, "", UnixTime::EPOCH);
+            backup_problems(&volume, UnixTime::EPOCH)
         };
         assert_eq!(end(VolumeOperationKind::Backup, "locked"), ["locked"]);
         assert_eq!(end(VolumeOperationKind::Move, "retried"), ["locked"]);

@@ -2,6 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
@@ -16,7 +17,7 @@ pub async fn list(
     request: ListVolumesRequest,
 ) -> Result<ListVolumesResponse, ApiError> {
     let view = context.view().await?;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
     let is_listed = |name: &str| request.name.is_empty() || request.name == name;
 
     let mut volumes = Vec::new();
@@ -46,8 +47,8 @@ fn is_managed(view: &View, node: &Node, copy: &LocalVolume) -> bool {
         || view.by_name::<Volume>(&copy.name).is_some_and(|volume| volume.node_id == node.id)
 }
 
-fn summarize_managed(view: &View, volume: &Volume, now: i64) -> VolumeSummary {
-    let hostname = view.get::<Node>(&volume.node_id).map_or(&*volume.hostname, Node::hostname);
+fn summarize_managed(view: &View, volume: &Volume, now: UnixTime) -> VolumeSummary {
+    let hostname = view.owner_of(volume).map_or(&*volume.hostname, Node::hostname);
     VolumeSummary {
         name: volume.name().to_owned(),
         driver: "local".into(),

@@ -2,6 +2,7 @@
 //! also be the names of unmanaged volumes.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Annotations, LocalVolume, Node, Service, Volume, name};
 use swarm_orchestrator::meets_constraints;
@@ -21,7 +22,7 @@ pub fn authorized_name(
     view: &View,
     reference: &str,
 ) -> Result<String, ApiError> {
-    let name = view.get::<Volume>(reference).map_or(reference, Volume::name);
+    let name = view.get::<Volume>(Id::new(reference)).map_or(reference, Volume::name);
     name::validate_volume(name).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
     operator::check_volume(context.client.as_ref(), view, name)?;
     Ok(name.to_owned())
@@ -124,7 +125,7 @@ fn may_run_on_several_nodes(view: &View, service: &Service) -> bool {
 
 /// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending deletion.
 pub(super) fn is_tracked(view: &View, copy: &LocalVolume) -> bool {
-    !copy.volume_id.is_empty() && view.get_including_deleted::<Volume>(&copy.volume_id).is_some()
+    copy.volume_id().is_some_and(|id| view.get_including_deleted(id).is_some())
 }
 
 fn unmanaged(name: &str, reason: &str) -> ApiError {

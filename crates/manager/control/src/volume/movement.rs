@@ -34,7 +34,7 @@ fn start_group(
     id: &str,
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
     let name = volume.name().to_owned();
@@ -54,7 +54,7 @@ fn start_group(
 
     let operation = VolumeOperation {
         bandwidth_limit: request.bandwidth_limit,
-        ..operation::new(id, VolumeOperationKind::Move, &node.id, now)
+        ..operation::new(id, VolumeOperationKind::Move, node.id(), now)
     };
 
     for member in group {
@@ -81,7 +81,7 @@ fn check_source(view: &View, volume: &Volume, services: &[&Service]) -> Result<(
 
     for service in services {
         let runs_here = view
-            .tasks_by_node(&node.id)
+            .tasks_by_node(node.id())
             .any(|task| task.service_id == service.id && task.should_run());
         if runs_here && let Some(reason) = unbound_reason(view, service, name) {
             return Err(ApiError::Conflict(format!("volume {name} cannot move: {reason}")));

@@ -1,8 +1,10 @@
 //! Steps that all volume operations share: preconditions, start, cancellation and the response.
 
 use swarm_access::error::ApiError;
+use swarm_api::Node;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
@@ -18,13 +20,18 @@ pub fn new_id(context: &ControlContext) -> String {
 }
 
 /// Returns an operation in its first phase.
-pub fn new(id: &str, kind: VolumeOperationKind, node_id: &str, now: i64) -> VolumeOperation {
+pub fn new(
+    id: &str,
+    kind: VolumeOperationKind,
+    node_id: &Id<Node>,
+    now: UnixTime,
+) -> VolumeOperation {
     VolumeOperation {
         id: id.to_owned(),
         kind: kind.into(),
-        node_id: node_id.to_owned(),
-        started_at: Some(from_nanos(now)),
-        phase_changed_at: Some(from_nanos(now)),
+        node_id: node_id.into(),
+        started_at: Some(now.into()),
+        phase_changed_at: Some(now.into()),
         ..VolumeOperation::default()
     }
 }
@@ -34,7 +41,7 @@ pub fn start(
     tx: &mut Transaction,
     mut volume: Volume,
     mut operation: VolumeOperation,
-    now: i64,
+    now: UnixTime,
 ) -> Result<(), ApiError> {
     ensure_idle(&mut volume, now)?;
     if operation.kind().creates_generation() {
@@ -51,7 +58,7 @@ pub fn start(
 }
 
 /// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.
-pub fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
+pub fn ensure_idle(volume: &mut Volume, now: UnixTime) -> Result<(), ApiError> {
     let Some(operation) = &volume.operation else { return Ok(()) };
     if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
         let name = volume.name();
@@ -63,14 +70,14 @@ pub fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
     }
 
     volume.end_operation(VolumePhase::Canceled, "postponed for another operation", now);
-    volume.backup.get_or_insert_default().next_verify_at = Some(from_nanos(now));
+    volume.backup.get_or_insert_default().next_verify_at = Some(now.into());
     Ok(())
 }
 
 /// Returns the ready node that has the current copy. Fails if there is none.
 pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
     let hostname = &volume.hostname;
-    let problem = match view.get::<Node>(&volume.node_id) {
+    let problem = match view.owner_of(volume) {
         None if volume.node_id.is_empty() => "has no current copy".to_owned(),
         None => format!("is on node {hostname}, which was removed"),
         Some(node) if !node.is_ready() => format!("is on node {hostname}, which is not ready"),
@@ -114,7 +121,7 @@ pub(crate) async fn cancel(
     request: CancelVolumeOperationRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
     let reference = &request.volume;
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     let canceled_id = context
         .write_idempotent(|tx| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_api::object::Stored;
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, NodeAvailability, Volume, VolumeCondition, VolumeOperation, VolumePhase};
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -38,7 +38,7 @@ impl Check<View> for VolumePlacement {
         &[VOLUME_UNAVAILABLE, VOLUME_MOVE_FAILED, VOLUME_BLOCKS_DRAIN]
     }
 
-    fn check(&self, view: &View, now: i64, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for volume in view.all::<Volume>() {
             check_availability(view, volume, report);
 
@@ -60,7 +60,7 @@ impl Check<View> for VolumePlacement {
 /// A down node does not hide this problem, because its remedy is different.
 fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
-    let is_node_down = view.get::<Node>(&volume.node_id).is_some_and(Node::is_down);
+    let is_node_down = view.owner_of(volume).is_some_and(Node::is_down);
     let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
     let alternative = if can_return { "bring its node back, or " } else { "" };
     let remedy = format!("{alternative}run 'swarmctl volume restore {}'", volume.name());
@@ -68,7 +68,7 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
 }
 
 fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
-    let Some(node) = view.get::<Node>(&volume.node_id) else { return };
+    let Some(node) = view.owner_of(volume) else { return };
     let is_draining = node.is_ready() && node.availability() == NodeAvailability::Drain;
     if !is_draining || volume.operation.is_some() {
         return;
@@ -82,9 +82,11 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
 }
 
 /// Returns the volume's last move if the managers started it and it failed recently.
-fn failed_move(volume: &Volume, now: i64) -> Option<&VolumeOperation> {
+fn failed_move(volume: &Volume, now: UnixTime) -> Option<&VolumeOperation> {
     let last = volume.history.iter().rfind(|operation| operation.kind().creates_generation())?;
-    let age = now.saturating_sub(last.phase_changed_at.as_ref().map_or(0, to_nanos));
-    let is_recent = age < nanos(FAILED_MOVE_PERIOD);
+    let age = now.saturating_duration_since(
+        last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from),
+    );
+    let is_recent = age < FAILED_MOVE_PERIOD;
     (last.automatic && last.phase() == VolumePhase::Failed && is_recent).then_some(last)
 }

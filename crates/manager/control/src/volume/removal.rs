@@ -2,7 +2,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Node, Service, Volume};
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, Volume};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{RemoveVolumeRequest, RemoveVolumeResponse};
 use swarm_spec::volume::claim;
@@ -16,7 +17,7 @@ pub async fn remove_volume(
     context: &ControlContext,
     request: RemoveVolumeRequest,
 ) -> Result<RemoveVolumeResponse, ApiError> {
-    let now = context.clock.now_nanos();
+    let now = context.clock.now();
 
     context
         .write_idempotent(|tx| {
@@ -29,7 +30,7 @@ pub async fn remove_volume(
 }
 
 /// Marks a volume and its copies for deletion. Fails if it is in use.
-pub fn remove(tx: &mut Transaction, mut volume: Volume, now: i64) -> Result<(), ApiError> {
+pub fn remove(tx: &mut Transaction, mut volume: Volume, now: UnixTime) -> Result<(), ApiError> {
     if let Some(user) = find_user(tx.view(), &volume) {
         return Err(ApiError::Conflict(format!("volume {} is in use by {user}", volume.name())));
     }
@@ -53,7 +54,7 @@ fn find_user(view: &View, volume: &Volume) -> Option<String> {
 
     // The tasks of a node that is down cannot be confirmed as stopped, and must not block the
     // removal indefinitely.
-    let is_node_up = view.get::<Node>(&volume.node_id).is_some_and(|node| !node.is_down());
+    let is_node_up = view.owner_of(volume).is_some_and(|node| !node.is_down());
     if is_node_up && let Some(task) = bound_tasks(view, volume).next() {
         return Some(format!("task {}, which has not stopped yet", task.slot_name()));
     }

@@ -1,7 +1,7 @@
 //! Limits on the errors, sizes and backups that nodes report.
 
 use swarm_api::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Backup, name};
 
 /// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from overflowing.
@@ -20,7 +20,7 @@ pub fn sanitize_error(error: &str) -> String {
 }
 
 /// Limits the fields of a backup that a node reported, including its time to `latest`. Returns `None` if its ID is invalid.
-pub fn sanitize_backup(backup: &Backup, latest: i64) -> Option<Backup> {
+pub fn sanitize_backup(backup: &Backup, latest: UnixTime) -> Option<Backup> {
     let is_valid = (1..=BACKUP_ID_LEN).contains(&backup.id.len())
         && backup.id.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !is_valid {
@@ -33,7 +33,9 @@ pub fn sanitize_backup(backup: &Backup, latest: i64) -> Option<Backup> {
     };
     Some(Backup {
         id: backup.id.clone(),
-        created_at: backup.created_at.map(|time| from_nanos(to_nanos(&time).min(latest).max(0))),
+        created_at: backup
+            .created_at
+            .map(|time| UnixTime::from(&time).min(latest).max(UnixTime::EPOCH).into()),
         size_bytes: backup.size_bytes.min(MAX_SIZE_BYTES),
         added_bytes: backup.added_bytes.min(MAX_SIZE_BYTES),
         consistency: backup.consistency().into(),

@@ -27,15 +27,15 @@ pub trait ImageAdmission: Send + Sync + 'static {
         self.for_request(None)
     }
 
-    /// Runs and commits `body`, at most once per `request_id` unless that is empty.
+    /// Runs and commits `body`, at most once per `request_id` if there is one.
     fn transact<'a>(
         &'a self,
         store: &'a Store,
         clock: &'a Clock,
-        request_id: &'a str,
+        request_id: Option<&'a str>,
         body: TransactionBody<'a>,
     ) -> BoxFuture<'a, Result<(), ApiError>> {
-        Box::pin(store.transact_idempotent(clock.now_nanos(), request_id, body))
+        Box::pin(store.transact_idempotent(clock.now(), request_id, body))
     }
 
     /// Checks the images of a service that is about to start tasks in a cluster with trust rules,

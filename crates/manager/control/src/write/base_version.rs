@@ -36,7 +36,7 @@ impl ControlContext {
     ) {
         let Some(version) = version else { return };
 
-        let stored = view.get::<T>(object.id().as_str());
+        let stored = view.get::<T>(object.id());
         if stored.is_some_and(|stored| is_spec_unchanged_since(&self.store, stored, version.index))
         {
             return;
@@ -57,7 +57,7 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
 
     // `stored` may include pending writes that are not committed yet, so also compare it with the committed object.
     let committed = store.view();
-    let Some(committed) = committed.get::<T>(stored.id().as_str()) else { return false };
+    let Some(committed) = committed.get::<T>(stored.id()) else { return false };
     if !committed.has_same_spec(stored) {
         return false;
     }
@@ -70,7 +70,7 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
     while let Ok(Some(commit)) = commits.try_next() {
         for change in &commit.changes {
             let Some(new) = change.object::<T>() else { continue };
-            if new.id().as_str() != stored.id().as_str() {
+            if new.id() != stored.id() {
                 continue;
             }
             // An object created after the base version cannot have been read by the client.

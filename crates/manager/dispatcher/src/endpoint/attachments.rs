@@ -3,28 +3,42 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Backend, ContainerAttachment, EndpointAssignment, Node, NodeRole};
+use swarm_api::id::Id;
+use swarm_api::{
+    Backend, ContainerAttachment, EndpointAssignment, Network, Node, NodeRole, Service,
+};
 use swarm_raft_store::View;
 
 use super::short_id;
 
+/// Returns the service ID under which the node's attached containers are published. They have no
+/// service, so the node's ID takes its place.
+pub(crate) fn service_id(node_id: &Id<Node>) -> &Id<Service> {
+    Id::new(node_id)
+}
+
+/// Inverse of [`service_id`].
+pub(super) fn node_id(service_id: &Id<Service>) -> &Id<Node> {
+    Id::new(service_id)
+}
+
 /// Returns the per-network endpoints of a node's attached containers. Empty if the node is down.
-pub(super) fn node_endpoints(view: &View, node_id: &str) -> Vec<EndpointAssignment> {
+pub(super) fn node_endpoints(view: &View, node_id: &Id<Node>) -> Vec<EndpointAssignment> {
     let Some(node) = view.get::<Node>(node_id).filter(|node| !node.is_down()) else {
         return Vec::new();
     };
 
-    let mut backends: BTreeMap<&str, Vec<Backend>> = BTreeMap::new();
+    let mut backends: BTreeMap<&Id<Network>, Vec<Backend>> = BTreeMap::new();
     for attachment in &node.container_attachments {
-        backends.entry(&attachment.network_id).or_default().push(backend(node, attachment));
+        backends.entry(attachment.network_id()).or_default().push(backend(node, attachment));
     }
 
     backends
         .into_iter()
         .map(|(network_id, backends)| EndpointAssignment {
             id: format!("{node_id}/{network_id}"),
-            service_id: node_id.to_owned(),
-            network_id: network_id.to_owned(),
+            service_id: service_id(node_id).into(),
+            network_id: network_id.into(),
             backends,
             ..EndpointAssignment::default()
         })

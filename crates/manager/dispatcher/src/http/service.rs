@@ -92,7 +92,7 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     let Some(ingress) = ingress_network(view) else { return Vec::new() };
 
     let mut backends = Vec::new();
-    for task in view.tasks_by_service(&service.id).filter(|task| is_ready(view, task)) {
+    for task in view.tasks_by_service(service.id()).filter(|task| is_ready(view, task)) {
         // A canary task that was superseded or rolled back would receive the share of the stable
         // tasks until it is shut down.
         if task.canary && !service.is_current_task(task) {

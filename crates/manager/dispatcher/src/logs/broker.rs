@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::{Node, Service, Task, id, sanitize};
 use swarm_raft_store::{ResolveError, Store, View};
 use swarm_rpc::{
@@ -106,7 +107,7 @@ impl Broker {
     }
 
     /// Registers a node as a listener and returns its stream of subscription requests.
-    pub fn listen(&self, node_id: &str) -> mpsc::Receiver<SubscriptionMessage> {
+    pub fn listen(&self, node_id: &Id<Node>) -> mpsc::Receiver<SubscriptionMessage> {
         let mut state = self.shared.state();
         let requests = state.listeners.open(node_id);
 
@@ -120,7 +121,7 @@ impl Broker {
 
     /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and the node should stop
     /// publishing.
-    pub async fn publish(&self, node_id: &str, message: PublishLogsMessage) -> bool {
+    pub async fn publish(&self, node_id: &Id<Node>, message: PublishLogsMessage) -> bool {
         let (messages, sink) = {
             let mut state = self.shared.state();
             let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
@@ -165,8 +166,12 @@ impl Broker {
 
 /// Truncates a node's read errors and prefixes each with the node name, so that they cannot be mistaken for messages
 /// from a manager or another node.
-fn sanitize_read_errors(view: &View, node_id: &str, mut read_errors: Vec<String>) -> Vec<String> {
-    let node = view.get::<Node>(node_id).map_or(node_id, Node::trusted_name);
+fn sanitize_read_errors(
+    view: &View,
+    node_id: &Id<Node>,
+    mut read_errors: Vec<String>,
+) -> Vec<String> {
+    let node = view.get::<Node>(node_id).map_or(node_id.as_str(), Node::trusted_name);
     read_errors.truncate(MAX_READ_ERRORS);
     for read_error in &mut read_errors {
         sanitize::truncate_middle(read_error, MAX_READ_ERROR_LEN);

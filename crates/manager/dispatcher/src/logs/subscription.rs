@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Service, Task, TaskState};
 use swarm_raft_store::View;
 use swarm_rpc::{LogMessage, LogOptions, LogSelector, SubscribeLogsMessage, SubscriptionMessage};
@@ -22,9 +23,9 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node's selected tasks and read progress.
 struct NodeProgress {
     /// The selected tasks on this node: service ID by task ID.
-    service_by_task: BTreeMap<String, String>,
+    service_by_task: BTreeMap<IdBuf<Task>, Option<IdBuf<Service>>>,
     /// IDs of the tasks whose logs have not been requested from the node yet.
-    unrequested_tasks: BTreeSet<String>,
+    unrequested_tasks: BTreeSet<IdBuf<Task>>,
     /// The node reconnected. Its existing lines were already read, so only new lines are requested.
     is_resuming: bool,
     has_sent_request: bool,
@@ -42,9 +43,9 @@ pub struct Subscription {
     service_names: Vec<String>,
     options: LogOptions,
     sink: mpsc::Sender<SubscribeLogsMessage>,
-    nodes: BTreeMap<String, NodeProgress>,
+    nodes: BTreeMap<IdBuf<Node>, NodeProgress>,
     /// IDs of the tasks that were already reported as not scheduled.
-    reported_unscheduled: BTreeSet<String>,
+    reported_unscheduled: BTreeSet<IdBuf<Task>>,
 }
 
 impl Subscription {
@@ -80,20 +81,21 @@ impl Subscription {
         }
 
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
-            if task.node_id.is_empty() {
-                if !self.options.follow && self.reported_unscheduled.insert(task.id.clone()) {
+            let Some(node_id) = task.node_id() else {
+                if !self.options.follow && self.reported_unscheduled.insert(task.id().to_owned()) {
                     read_errors.push(format!("task {} has not been scheduled", task.full_name()));
                 }
                 continue;
-            }
+            };
             if !self.is_readable(task) {
                 continue;
             }
 
             let progress =
-                self.nodes.entry(task.node_id.clone()).or_insert_with(|| NodeProgress::new(now));
-            if progress.service_by_task.insert(task.id.clone(), task.service_id.clone()).is_none() {
-                progress.unrequested_tasks.insert(task.id.clone());
+                self.nodes.entry(node_id.to_owned()).or_insert_with(|| NodeProgress::new(now));
+            let service_id = Some(task.service_id().to_owned());
+            if progress.service_by_task.insert(task.id().to_owned(), service_id).is_none() {
+                progress.unrequested_tasks.insert(task.id().to_owned());
                 progress.last_activity = now;
             }
         }
@@ -105,20 +107,21 @@ impl Subscription {
         if self.service_names.is_empty() {
             // Services cannot be renamed. The ID of one that was just removed matches no record.
             for id in &self.selector.service_ids {
-                let name = view.get::<Service>(id).map_or(id.as_str(), Service::spec_name);
+                let name = view.get::<Service>(Id::new(id)).map_or(id.as_str(), Service::spec_name);
                 self.service_names.push(name.to_owned());
             }
         }
 
         for node in view.all::<Node>() {
-            if self.nodes.contains_key(&node.id) || !is_proxy_node(view, node) {
+            if self.nodes.contains_key(node.id()) || !is_proxy_node(view, node) {
                 continue;
             }
 
             let mut progress = NodeProgress::new(now);
-            progress.service_by_task.insert(node.id.clone(), String::new());
-            progress.unrequested_tasks.insert(node.id.clone());
-            self.nodes.insert(node.id.clone(), progress);
+            let pseudo_task = IdBuf::new(&node.id);
+            progress.service_by_task.insert(pseudo_task.clone(), None);
+            progress.unrequested_tasks.insert(pseudo_task);
+            self.nodes.insert(node.id().to_owned(), progress);
         }
     }
 
@@ -180,7 +183,7 @@ impl Subscription {
     }
 
     /// Handles a node reconnecting. The node has lost its earlier requests, so follow mode repeats them.
-    pub fn on_listener_opened(&mut self, node_id: &str, now: Instant) {
+    pub fn on_listener_opened(&mut self, node_id: &Id<Node>, now: Instant) {
         let follow = self.options.follow;
         let Some(progress) = self.nodes.get_mut(node_id) else { return };
         if follow && progress.has_sent_request {
@@ -195,7 +198,7 @@ impl Subscription {
     /// values. Returns `None` if the node is not part of the subscription.
     pub fn filter_messages(
         &mut self,
-        node_id: &str,
+        node_id: &Id<Node>,
         mut messages: Vec<LogMessage>,
         now: Instant,
     ) -> Option<Vec<LogMessage>> {
@@ -204,11 +207,11 @@ impl Subscription {
 
         messages.retain_mut(|message| {
             let Some(context) = &mut message.context else { return false };
-            let Some(service_id) = progress.service_by_task.get(&context.task_id) else {
+            let Some(service_id) = progress.service_by_task.get(Id::new(&context.task_id)) else {
                 return false;
             };
-            node_id.clone_into(&mut context.node_id);
-            service_id.clone_into(&mut context.service_id);
+            context.node_id = node_id.into();
+            context.service_id = service_id.clone().map(String::from).unwrap_or_default();
 
             // An embedded newline could be used to forge a line from another task.
             for byte in &mut message.data {
@@ -222,7 +225,7 @@ impl Subscription {
     }
 
     /// Marks the node's logs as complete.
-    pub fn mark_node_done(&mut self, node_id: &str) {
+    pub fn mark_node_done(&mut self, node_id: &Id<Node>) {
         if let Some(progress) = self.nodes.get_mut(node_id) {
             progress.done = true;
         }
@@ -265,7 +268,7 @@ impl NodeProgress {
         SubscriptionMessage {
             id: id.to_owned(),
             options: Some(options),
-            task_ids: self.unrequested_tasks.iter().cloned().collect(),
+            task_ids: self.unrequested_tasks.iter().map(ToString::to_string).collect(),
             close: false,
             service_names: Vec::new(),
         }
@@ -286,10 +289,10 @@ fn selected_tasks<'a>(
     include_replaced: bool,
 ) -> impl Iterator<Item = &'a Task> {
     let service_tasks = selector.service_ids.iter().flat_map(move |id| {
-        let tasks = view.tasks_by_service(id);
+        let tasks = view.tasks_by_service(Id::new(id));
         if include_replaced { tasks.collect() } else { current_tasks(tasks) }
     });
-    let named_tasks = selector.task_ids.iter().filter_map(|id| view.get::<Task>(id));
+    let named_tasks = selector.task_ids.iter().filter_map(|id| view.get::<Task>(Id::new(id)));
     service_tasks.chain(named_tasks)
 }
 
@@ -300,9 +303,9 @@ fn has_started(task: &Task) -> bool {
 /// Returns the non-terminal tasks of each slot. If none of them has started, also returns the most recent task that ran,
 /// because its logs show why it exited.
 fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
-    let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
+    let mut slots: BTreeMap<(u64, Option<&Id<Node>>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
-        let global_task_node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+        let global_task_node = if task.slot == 0 { task.node_id() } else { None };
         slots.entry((task.slot, global_task_node)).or_default().push(task);
     }
 
@@ -324,10 +327,10 @@ fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
     selected
 }
 
-fn is_down(view: &View, node_id: &str) -> bool {
+fn is_down(view: &View, node_id: &Id<Node>) -> bool {
     view.get::<Node>(node_id).is_none_or(Node::is_down)
 }
 
-fn hostname(view: &View, node_id: &str) -> String {
-    view.get::<Node>(node_id).map_or(node_id, Node::hostname).to_owned()
+fn hostname(view: &View, node_id: &Id<Node>) -> String {
+    view.get::<Node>(node_id).map_or(node_id.as_str(), Node::hostname).to_owned()
 }

@@ -1,3 +1,5 @@
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::{Store, StoreError};
 use swarm_rpc::prelude::*;
 use tokio::sync::mpsc;
@@ -19,7 +21,11 @@ fn task(id: &str, node: &str) -> Task {
 }
 
 async fn add_task(store: &Store, task: Task) {
-    store.transact(0, |tx| tx.create(task.clone())).await.map_err(|e: StoreError| e).unwrap();
+    store
+        .transact(UnixTime::EPOCH, |tx| tx.create(task.clone()))
+        .await
+        .map_err(|e: StoreError| e)
+        .unwrap();
 }
 
 /// Creates a store with service `web` and nodes `n1` and `n2`, and a broker.
@@ -29,7 +35,7 @@ async fn setup() -> (Store, Broker) {
     let spec = Some(ServiceSpec { annotations, ..ServiceSpec::default() });
     let service = Service { id: "s1".into(), spec, ..Service::default() };
     store
-        .transact(0, |tx| {
+        .transact(UnixTime::EPOCH, |tx| {
             for id in ["n1", "n2"] {
                 tx.create(Node { id: id.into(), ..Node::default() })?;
             }
@@ -77,12 +83,13 @@ async fn reads_all_nodes_then_closes_stream() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
     add_task(&store, task("t2", "n2")).await;
-    let (mut n1_requests, mut n2_requests) = (broker.listen("n1"), broker.listen("n2"));
+    let (mut n1_requests, mut n2_requests) =
+        (broker.listen(Id::new("n1")), broker.listen(Id::new("n2")));
     let messages = subscribe(&broker, false);
     for (node, task, requests) in [("n1", "t1", &mut n1_requests), ("n2", "t2", &mut n2_requests)] {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.task_ids, [task]);
-        assert!(broker.publish(node, log_line(&request.id, task, node, true)).await);
+        assert!(broker.publish(Id::new(node), log_line(&request.id, task, node, true)).await);
     }
     let (mut lines, read_errors) = collect_logs(messages).await;
     lines.sort();
@@ -104,7 +111,7 @@ async fn reports_unavailable_node_and_unscheduled_task() {
 async fn reports_unresponsive_node() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
-    let _requests = broker.listen("n1");
+    let _requests = broker.listen(Id::new("n1"));
     let (_, read_errors) = collect_logs(subscribe(&broker, false)).await;
     assert_eq!(read_errors, ["node n1 did not respond within 10 s"]);
 }
@@ -113,31 +120,32 @@ async fn reports_unresponsive_node() {
 async fn follow_adds_new_tasks_until_subscriber_disconnects() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
-    let (mut n1_requests, mut n2_requests) = (broker.listen("n1"), broker.listen("n2"));
+    let (mut n1_requests, mut n2_requests) =
+        (broker.listen(Id::new("n1")), broker.listen(Id::new("n2")));
     let mut messages = subscribe(&broker, true);
     let request = n1_requests.recv().await.unwrap();
     add_task(&store, task("t2", "n2")).await;
     assert_eq!(n2_requests.recv().await.unwrap().task_ids, ["t2"]);
-    assert!(broker.publish("n2", log_line(&request.id, "t2", "hello", false)).await);
+    assert!(broker.publish(Id::new("n2"), log_line(&request.id, "t2", "hello", false)).await);
     let batch = messages.recv().await.unwrap();
     let context = batch.messages[0].context.as_ref().unwrap();
     assert_eq!((context.node_id.as_str(), context.service_id.as_str()), ("n2", "s1"));
     drop(messages);
     assert!(n1_requests.recv().await.unwrap().close);
     assert!(n2_requests.recv().await.unwrap().close);
-    assert!(!broker.publish("n1", log_line(&request.id, "t1", "late", false)).await);
+    assert!(!broker.publish(Id::new("n1"), log_line(&request.id, "t1", "late", false)).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_cannot_publish_for_foreign_tasks() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
-    let mut requests = broker.listen("n1");
+    let mut requests = broker.listen(Id::new("n1"));
     let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
-    assert!(!broker.publish("n2", log_line(&id, "t1", "forged", true)).await);
-    assert!(broker.publish("n1", log_line(&id, "t9", "forged", false)).await);
-    assert!(broker.publish("n1", log_line(&id, "t1", "true", true)).await);
+    assert!(!broker.publish(Id::new("n2"), log_line(&id, "t1", "forged", true)).await);
+    assert!(broker.publish(Id::new("n1"), log_line(&id, "t9", "forged", false)).await);
+    assert!(broker.publish(Id::new("n1"), log_line(&id, "t1", "true", true)).await);
     assert_eq!(collect_logs(messages).await.0, ["true"]);
 }
 
@@ -145,12 +153,12 @@ async fn node_cannot_publish_for_foreign_tasks() {
 async fn sanitizes_lines_and_read_errors_from_nodes() {
     let (store, broker) = setup().await;
     add_task(&store, task("t1", "n1")).await;
-    let mut requests = broker.listen("n1");
+    let mut requests = broker.listen(Id::new("n1"));
     let messages = subscribe(&broker, false);
     let id = requests.recv().await.unwrap().id;
     let read_errors = vec!["gap\nw1: forged ".repeat(1_000); 100];
     let message = log_line(&id, "t1", "true\ndb.1.t9@n2 | forged", true);
-    assert!(broker.publish("n1", PublishLogsMessage { read_errors, ..message }).await);
+    assert!(broker.publish(Id::new("n1"), PublishLogsMessage { read_errors, ..message }).await);
     let (lines, read_errors) = collect_logs(messages).await;
     assert_eq!(lines, ["true db.1.t9@n2 | forged"]);
     assert_eq!(read_errors.len(), 16);
@@ -176,7 +184,7 @@ async fn skips_replaced_tasks_unless_requested() {
     }
     let preparing = TaskStatus { state: TaskState::Preparing.into(), ..TaskStatus::default() };
     add_task(&store, Task { slot: 2, status: Some(preparing), ..task("next", "n1") }).await;
-    let mut requests = broker.listen("n1");
+    let mut requests = broker.listen(Id::new("n1"));
     let mut requested_tasks = async |include_replaced| {
         let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
         let options = LogOptions { tail: 1, include_replaced, ..LogOptions::default() };

@@ -2,6 +2,7 @@
 
 use prost::bytes::Bytes;
 use swarm_api::assignment::Item;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Config, ConfigReference, EndpointAssignment, PeerAssignment, Secret, SecretReference,
     SecretSpec, ServiceSpec,
@@ -25,15 +26,15 @@ fn add_secret_and_config(spec: &mut ServiceSpec, secret: &str) {
 }
 
 fn endpoint(world: &World, node: &str, key: (&str, &str)) -> Option<EndpointAssignment> {
-    let key = AssignmentKey::Endpoint(key.0.into(), key.1.into());
-    match node_assignments(&world.store.view(), node).remove(&key)?.item? {
+    let key = AssignmentKey::Endpoint(IdBuf::new(key.0), IdBuf::new(key.1));
+    match node_assignments(&world.store.view(), Id::new(node)).remove(&key)?.item? {
         Item::Endpoint(endpoint) => Some(endpoint),
         _ => None,
     }
 }
 
 fn assignment_keys(world: &World, node: &str) -> Vec<AssignmentKey> {
-    node_assignments(&world.store.view(), node).into_keys().collect()
+    node_assignments(&world.store.view(), Id::new(node)).into_keys().collect()
 }
 
 fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
@@ -70,20 +71,20 @@ fn node_receives_only_its_tasks_and_dependencies() {
     assert_eq!(
         assignment_keys(&world, "a"),
         [
-            AssignmentKey::Secret(owned("mine")),
-            AssignmentKey::Config(owned("conf")),
-            AssignmentKey::Network(owned("app")),
-            AssignmentKey::Network(owned("ingress")),
-            AssignmentKey::Endpoint(owned("web"), owned("app")),
-            AssignmentKey::Endpoint(owned("web"), owned("ingress")),
-            AssignmentKey::Task(owned("t0001")),
+            AssignmentKey::Secret(IdBuf::new(owned("mine"))),
+            AssignmentKey::Config(IdBuf::new(owned("conf"))),
+            AssignmentKey::Network(IdBuf::new(owned("app"))),
+            AssignmentKey::Network(IdBuf::new(owned("ingress"))),
+            AssignmentKey::Endpoint(IdBuf::new(owned("web")), IdBuf::new(owned("app"))),
+            AssignmentKey::Endpoint(IdBuf::new(owned("web")), IdBuf::new(owned("ingress"))),
+            AssignmentKey::Task(IdBuf::new(owned("t0001"))),
         ]
     );
     assert_eq!(
         assignment_keys(&world, "b"),
         [
-            AssignmentKey::Network(owned("ingress")),
-            AssignmentKey::Endpoint(owned("web"), owned("ingress"))
+            AssignmentKey::Network(IdBuf::new(owned("ingress"))),
+            AssignmentKey::Endpoint(IdBuf::new(owned("web")), IdBuf::new(owned("ingress")))
         ]
     );
 }
@@ -141,12 +142,12 @@ fn removed_service_remains_until_tasks_stop() {
 fn cached_endpoints_match_fresh_after_service_removal() {
     let mut world = world_with_web_service();
     let mut endpoints = EndpointCache::default();
-    assignments_in_scope(&world.store.view(), &mut endpoints, "a", &Scope::all());
+    assignments_in_scope(&world.store.view(), &mut endpoints, Id::new("a"), &Scope::all());
     world.remove::<swarm_api::Service>("web");
     let mut assert_consistent = |world: &World| {
         let view = world.store.view();
-        let cached = assignments_in_scope(&view, &mut endpoints, "a", &Scope::all());
-        assert_eq!(cached, node_assignments(&view, "a"));
+        let cached = assignments_in_scope(&view, &mut endpoints, Id::new("a"), &Scope::all());
+        assert_eq!(cached, node_assignments(&view, Id::new("a")));
     };
     world.run_passes();
     assert_consistent(&world);
@@ -174,7 +175,7 @@ fn terminal_task_remains_assigned_without_secrets() {
     let world = world_with_web_service();
     world.report_state("t0001", TaskState::Complete);
     let keys = assignment_keys(&world, "a");
-    assert!(keys.contains(&AssignmentKey::Task("t0001".into())));
+    assert!(keys.contains(&AssignmentKey::Task(IdBuf::new("t0001"))));
     assert!(!keys.iter().any(|k| matches!(k, AssignmentKey::Secret(_) | AssignmentKey::Config(_))));
 }
 
@@ -201,7 +202,7 @@ fn peer_list_sends_full_set_then_changes() {
         changes.iter().map(|p| (p.id.as_str(), p.ready)).collect::<Vec<_>>(),
         [("b", false)]
     );
-    assert!(peers.changed_since("b", last) && !peers.changed_since("a", last));
+    assert!(peers.changed_since(Id::new("b"), last) && !peers.changed_since(Id::new("a"), last));
     assert!(peers.changes_since(peers.last_change()).is_empty());
 }
 
@@ -213,12 +214,13 @@ fn endpoints_are_cached_until_changed() {
     let mut endpoints = EndpointCache::default();
     let mut lookup = |world: &World| {
         endpoints.advance(&world.store.view());
-        endpoints.get("web")
+        endpoints.get(Id::new("web"))
     };
     let first = lookup(&world);
     assert_eq!(first.len(), 2);
     assert!(Arc::ptr_eq(&first, &lookup(&world)));
-    let other_task = world.store.view().tasks_by_service("lonely").next().unwrap().id.clone();
+    let other_task =
+        world.store.view().tasks_by_service(Id::new("lonely")).next().unwrap().id.clone();
     world.report_state(&other_task, TaskState::Complete);
     assert!(
         Arc::ptr_eq(&first, &lookup(&world)),

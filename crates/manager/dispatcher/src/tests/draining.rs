@@ -1,6 +1,7 @@
 //! A stopping task waits until no node routes new connections to it.
 
 use futures::FutureExt;
+use swarm_api::id::Id;
 use swarm_orchestrator::testing::publish_port;
 use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
 
@@ -55,7 +56,7 @@ async fn drain_waits_for_all_nodes_to_apply() {
     leader.ack_networks_applied(&b, latest_version(&mut stream_b).await).await;
     // No change is pending, so the call returns without waiting for an acknowledgment.
     leader.await_drained(&a, "ingress").await.unwrap();
-    let task = world.store.view().tasks_by_service("web").next().unwrap().id.clone();
+    let task = world.store.view().tasks_by_service(Id::new("web")).next().unwrap().id.clone();
     world.edit::<Task>(&task, |t| t.set_desired_state(TaskState::Shutdown));
     let start = tokio::time::Instant::now();
     let waiting = async {

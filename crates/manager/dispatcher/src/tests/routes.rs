@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_api::assignment::Item;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Certificate, Cluster, HttpBasicAuth, HttpMiddleware, HttpRoute, HttpServiceAssignment,
     IssuedCertificate, Secret, SecretSpec,
@@ -17,8 +18,8 @@ use crate::http::HttpCache;
 fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServiceAssignment> {
     cache.advance(&world.store.view());
     let mut all = std::collections::BTreeMap::new();
-    cache.add_assignments(node, &Scope::all(), &mut all);
-    let service = all.remove(&AssignmentKey::HttpService("web".into()));
+    cache.add_assignments(Id::new(node), &Scope::all(), &mut all);
+    let service = all.remove(&AssignmentKey::HttpService(IdBuf::new("web")));
     assert_eq!(all.contains_key(&AssignmentKey::HttpSettings), service.is_some());
     match service?.item {
         Some(Item::HttpService(service)) => Some(service),
@@ -56,12 +57,15 @@ fn only_changed_certificates_are_recomputed() {
         world.create(Certificate { id: id.into(), annotations, current, ..Default::default() });
     }
     cache.advance(&world.store.view());
-    let scope = Scope { certificates: ["changed".to_owned()].into(), ..Scope::default() };
+    let scope = Scope { certificates: [IdBuf::new("changed")].into(), ..Scope::default() };
     let mut desired = std::collections::BTreeMap::new();
-    cache.add_assignments("a", &scope, &mut desired);
-    assert_eq!(Vec::from_iter(desired.into_keys()), [AssignmentKey::Certificate("changed".into())]);
-    assert!(scope.covers(&AssignmentKey::Challenge("changed".into())));
-    assert!(!scope.covers(&AssignmentKey::Certificate("other".into())), "it would be removed");
+    cache.add_assignments(Id::new("a"), &scope, &mut desired);
+    assert_eq!(
+        Vec::from_iter(desired.into_keys()),
+        [AssignmentKey::Certificate(IdBuf::new("changed"))]
+    );
+    assert!(scope.covers(&AssignmentKey::Challenge(IdBuf::new("changed"))));
+    assert!(!scope.covers(&AssignmentKey::Certificate(IdBuf::new("other"))), "it would be removed");
 }
 
 #[test]
@@ -95,7 +99,7 @@ fn users_follow_their_secret() {
     let spec = Some(SecretSpec { annotations: annotations("users"), data, ..Default::default() });
     world.create(Secret { id: "secret".into(), spec, ..Secret::default() });
     assert_eq!(users(&mut cache), ["alice:hash"]);
-    assert_eq!(cache.take_changes().services, BTreeSet::from(["web".to_owned()]));
+    assert_eq!(cache.take_changes().services, BTreeSet::from([IdBuf::new("web")]));
     world.remove::<Secret>("secret");
     assert!(users(&mut cache).is_empty());
 }

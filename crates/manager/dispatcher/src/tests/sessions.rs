@@ -3,6 +3,8 @@
 use std::sync::OnceLock;
 
 use prost_types::Timestamp;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, ManagerStatus, NodeTlsInfo, RemovedNode, RootCa};
 
 use super::*;
@@ -52,7 +54,7 @@ async fn registration_waits_for_a_permit_and_releases_it() {
     let permits = shared.registrations.acquire_many(limit).await.unwrap();
     let mut registration = Box::pin(leader.open_session("a"));
     assert!(tokio::time::timeout(Duration::from_secs(1), &mut registration).await.is_err());
-    assert!(!shared.sessions.contains("a"));
+    assert!(!shared.sessions.contains(Id::new("a")));
     drop(permits);
     let _agent = registration.await;
     assert_eq!(shared.registrations.available_permits(), MAX_CONCURRENT_REGISTRATIONS);
@@ -131,9 +133,9 @@ async fn session_opens_before_node_is_marked_ready() {
         (Arc::clone(&dispatcher_cell), Arc::clone(&had_session), clock());
     // Each store write reads the clock first, so this clock records whether the session exists at the time of the write.
     let probe_clock = Clock::new(move || {
-        let has_session = dispatcher.get().map(|d| d.shared.sessions.contains("a"));
+        let has_session = dispatcher.get().map(|d| d.shared.sessions.contains(Id::new("a")));
         recorded.lock().extend(has_session);
-        time.now()
+        time.system_time()
     });
     let leadership_lost = CancellationToken::new();
     let dispatcher = Dispatcher::with_managers(
@@ -149,7 +151,7 @@ async fn session_opens_before_node_is_marked_ready() {
     assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     dispatcher.session(request_from("stranger", SessionRequest::default())).await.err().unwrap();
     assert!(
-        !dispatcher.shared.sessions.contains("stranger"),
+        !dispatcher.shared.sessions.contains(Id::new("stranger")),
         "failed registration should not leave a session"
     );
 }
@@ -270,10 +272,10 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
     let send_heartbeat = async |issuer: &str, skew_secs: i64| {
         // Writes are limited to one per second per session.
         tokio::time::advance(Duration::from_millis(1_100)).await;
-        let now = leader.dispatcher.shared.clock.now_nanos();
+        let now = leader.dispatcher.shared.clock.now();
         let request = HeartbeatRequest {
             session_id: session_id.clone(),
-            sent_at: Some(swarm_api::time::from_nanos(now + skew_secs * 1_000_000_000)),
+            sent_at: Some(UnixTime::from_nanos(now.as_nanos() + skew_secs * 1_000_000_000).into()),
             tls: Some(NodeTlsInfo { issuer: issuer.into(), ..NodeTlsInfo::default() }),
             tunnel_keys: vec![],
             ..HeartbeatRequest::default()

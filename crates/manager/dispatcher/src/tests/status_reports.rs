@@ -1,7 +1,8 @@
 //! Acceptance and rejection of task status reports.
 
 use prost::Message;
-use swarm_api::time::to_nanos;
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{ContainerStatus, PortConfig};
 use swarm_orchestrator::testing::on_network;
 use swarm_rpc::{GetUsageRequest, TaskUsage, UsageSample};
@@ -9,7 +10,7 @@ use swarm_rpc::{GetUsageRequest, TaskUsage, UsageSample};
 use super::*;
 
 fn get_task(world: &World, id: &str) -> Task {
-    world.store.view().get::<Task>(id).cloned().unwrap()
+    world.store.view().get::<Task>(Id::new(id)).cloned().unwrap()
 }
 
 /// Creates two nodes with one task each.
@@ -30,9 +31,12 @@ async fn states_advance_monotonically_with_leader_timestamps() {
     leader.report_states(&agent, &[("t0001", TaskState::Running)]).await.unwrap();
     let running = get_task(&world, "t0001");
     assert_eq!(running.state(), TaskState::Running);
-    let timestamp = to_nanos(&running.status.unwrap().timestamp.unwrap());
+    let timestamp = UnixTime::from(running.status.unwrap().timestamp.unwrap()).as_nanos();
     assert!((timestamp - 1_002_000_000_000).abs() < 100_000_000, "{timestamp}");
-    assert_eq!(running.running_since.as_ref().map(to_nanos), Some(timestamp));
+    assert_eq!(
+        running.running_since.as_ref().map(UnixTime::from),
+        Some(UnixTime::from_nanos(timestamp))
+    );
     assert_eq!(running.start_after, None, "task should have no start delay");
     let version = world.store.view().version();
     leader.report_states(&agent, &[("t0001", TaskState::Starting)]).await.unwrap();
@@ -107,7 +111,7 @@ async fn ignores_usage_of_foreign_tasks() {
     };
     leader.dispatcher.heartbeat(request_from("b", request)).await.unwrap();
     let request = GetUsageRequest { include_tasks: true, window: None };
-    let reported = leader.dispatcher.usage().query(&request, 0).tasks;
+    let reported = leader.dispatcher.usage().query(&request, UnixTime::EPOCH).tasks;
     assert_eq!(reported.iter().map(|task| task.id.as_str()).collect::<Vec<_>>(), ["t0002"]);
 }
 

@@ -6,6 +6,7 @@ use futures::FutureExt;
 use proptest::prelude::*;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Assignment, HttpRoute, PeerAssignment, UpdateConfig};
 use swarm_orchestrator::testing::events::{Event, NODES, apply_event, config_with_cases, event};
 use swarm_orchestrator::testing::{on_network, publish_port, set_update_config};
@@ -21,19 +22,21 @@ use crate::peer_list::PeerList;
 
 fn assignment_key(assignment: &Assignment) -> AssignmentKey {
     match assignment.item.as_ref().unwrap() {
-        Item::Secret(s) => AssignmentKey::Secret(s.id.clone()),
-        Item::Config(c) => AssignmentKey::Config(c.id.clone()),
-        Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id.clone()),
+        Item::Secret(s) => AssignmentKey::Secret(s.id().to_owned()),
+        Item::Config(c) => AssignmentKey::Config(c.id().to_owned()),
+        Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id().to_owned()),
         Item::Tunnel(_) => AssignmentKey::Tunnel,
-        Item::Network(n) => AssignmentKey::Network(n.id.clone()),
+        Item::Network(n) => AssignmentKey::Network(n.id().to_owned()),
         Item::Peer(p) => panic!("{} has no key", p.id),
-        Item::Endpoint(e) => AssignmentKey::Endpoint(e.service_id.clone(), e.network_id.clone()),
-        Item::Volume(v) => AssignmentKey::Volume(v.volume_id().as_str().to_owned()),
-        Item::Task(t) => AssignmentKey::Task(t.id.clone()),
+        Item::Endpoint(e) => {
+            AssignmentKey::Endpoint(e.service_id().to_owned(), e.network_id().to_owned())
+        }
+        Item::Volume(v) => AssignmentKey::Volume(v.volume_id().to_owned()),
+        Item::Task(t) => AssignmentKey::Task(t.id().to_owned()),
         Item::HttpSettings(_) => AssignmentKey::HttpSettings,
-        Item::HttpService(s) => AssignmentKey::HttpService(s.service_id.clone()),
-        Item::Certificate(c) => AssignmentKey::Certificate(c.id.clone()),
-        Item::Challenge(c) => AssignmentKey::Challenge(c.id.clone()),
+        Item::HttpService(s) => AssignmentKey::HttpService(s.service_id().to_owned()),
+        Item::Certificate(c) => AssignmentKey::Certificate(c.id().to_owned()),
+        Item::Challenge(c) => AssignmentKey::Challenge(IdBuf::new(&c.id)),
     }
 }
 
@@ -79,7 +82,8 @@ impl AssignmentTable {
         let (mut table, mut peers) = (AssignmentTable::default(), PeerList::default());
         peers.advance(view);
         table.apply(
-            AssignmentSet::new(0, node).complete_message(node_assignments(view, node), &mut peers),
+            AssignmentSet::new(0, Id::new(node))
+                .complete_message(node_assignments(view, Id::new(node)), &mut peers),
         );
         assert!(!table.peers.contains_key(node), "node should not be its own peer");
         table
@@ -130,7 +134,7 @@ async fn sends_complete_set_then_incremental_updates() {
         "task should follow its dependencies"
     );
     table.apply(change);
-    let expected = node_assignments(&world.store.view(), "a");
+    let expected = node_assignments(&world.store.view(), Id::new("a"));
     assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
@@ -190,7 +194,7 @@ async fn slow_agent_converges_with_fewer_messages() {
         messages += 1;
     }
     assert!(messages < 20, "{messages} messages");
-    let expected = node_assignments(&world.store.view(), "a");
+    let expected = node_assignments(&world.store.view(), Id::new("a"));
     assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
@@ -208,8 +212,8 @@ impl SimulatedAgents {
         cache.peers.advance(&world.store.view());
         for node in NODES {
             let (mut assignment_set, mut table) =
-                (AssignmentSet::new(0, node), AssignmentTable::default());
-            let all = node_assignments(&world.store.view(), node);
+                (AssignmentSet::new(0, Id::new(node)), AssignmentTable::default());
+            let all = node_assignments(&world.store.view(), Id::new(node));
             table.apply(assignment_set.complete_message(all, &mut cache.peers));
             nodes.insert(node, (assignment_set, table));
         }
@@ -233,19 +237,19 @@ impl SimulatedAgents {
         self.http.advance(&view);
         affected.http = self.http.take_changes();
         for (node, (assignment_set, table)) in &mut self.nodes {
-            let mut scope = affected.scope_for(&view, node);
+            let mut scope = affected.scope_for(&view, Id::new(node));
             let is_notified =
-                affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id == node));
+                affected.nodes().is_none_or(|nodes| nodes.iter().any(|id| id.as_str() == *node));
             assert!(is_notified || scope.is_empty(), "{node} was not notified of {scope:?}");
-            let mut desired = assignments_in_scope(&view, endpoints, node, &scope);
+            let mut desired = assignments_in_scope(&view, endpoints, Id::new(node), &scope);
             if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
                 scope = Scope::all();
-                desired = assignments_in_scope(&view, endpoints, node, &scope);
+                desired = assignments_in_scope(&view, endpoints, Id::new(node), &scope);
             }
-            self.http.add_assignments(node, &scope, &mut desired);
+            self.http.add_assignments(Id::new(node), &scope, &mut desired);
             let messages = assignment_set.incremental_messages(&scope, desired, peers);
             messages.into_iter().for_each(|m| table.apply(m));
-            let all = node_assignments(&view, node);
+            let all = node_assignments(&view, Id::new(node));
             assert_eq!(
                 AssignmentTable::normalize(&table.items),
                 AssignmentTable::normalize(&all),
@@ -256,8 +260,8 @@ impl SimulatedAgents {
                 AssignmentTable::from_complete_set(&view, node).peers,
                 "{node}"
             );
-            let mut cached = assignments_in_scope(&view, endpoints, node, &Scope::all());
-            self.http.add_assignments(node, &Scope::all(), &mut cached);
+            let mut cached = assignments_in_scope(&view, endpoints, Id::new(node), &Scope::all());
+            self.http.add_assignments(Id::new(node), &Scope::all(), &mut cached);
             assert_eq!(cached, all, "{node}: cached endpoints should match");
         }
     }

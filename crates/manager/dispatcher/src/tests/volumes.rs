@@ -1,6 +1,7 @@
 //! Volume assignments, and the volume fields of task statuses.
 
 use swarm_api::assignment::Item;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     BackupCredentials, BackupTarget, Cluster, LocalVolume, ManagerStatus, Volume, VolumeAssignment,
     VolumeOperation, VolumeOperationKind, VolumeProgress,
@@ -33,8 +34,8 @@ fn world() -> World {
 }
 
 fn assigned(world: &World, node: &str) -> Option<VolumeAssignment> {
-    let key = AssignmentKey::Volume("v1".into());
-    match node_assignments(&world.store.view(), node).remove(&key)?.item? {
+    let key = AssignmentKey::Volume(IdBuf::new("v1"));
+    match node_assignments(&world.store.view(), Id::new(node)).remove(&key)?.item? {
         Item::Volume(assignment) => Some(*assignment),
         _ => None,
     }
@@ -46,7 +47,7 @@ fn affected_nodes(world: &World, change: impl FnOnce()) -> Option<Vec<String>> {
     change();
     let commit = commits.try_next().unwrap().unwrap();
     commit.changes.iter().for_each(|change| affected.record(&world.store.view(), change));
-    Some(affected.nodes()?.into_iter().cloned().collect())
+    Some(affected.nodes()?.into_iter().map(ToString::to_string).collect())
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn progress_and_inventory_changes_affect_no_node() {
 }
 
 fn create_bound_task(world: &World) {
-    let volumes = vec![world.store.view().get::<Volume>("v1").unwrap().binding()];
+    let volumes = vec![world.store.view().get::<Volume>(Id::new("v1")).unwrap().binding()];
     let status = Some(TaskStatus { state: TaskState::Assigned.into(), ..TaskStatus::default() });
     world.create(Task { id: "t1".into(), node_id: "a".into(), volumes, status, ..Task::default() });
 }
@@ -84,10 +85,14 @@ fn create_bound_task(world: &World) {
 fn volume_precedes_its_task() {
     let world = world();
     create_bound_task(&world);
-    let scope = Scope { tasks: ["t1".to_owned()].into(), ..Scope::default() };
-    let sent =
-        assignments_in_scope(&world.store.view(), &mut EndpointCache::default(), "a", &scope);
-    let expected = [AssignmentKey::Volume("v1".into()), AssignmentKey::Task("t1".into())];
+    let scope = Scope { tasks: [IdBuf::new("t1")].into(), ..Scope::default() };
+    let sent = assignments_in_scope(
+        &world.store.view(),
+        &mut EndpointCache::default(),
+        Id::new("a"),
+        &scope,
+    );
+    let expected = [AssignmentKey::Volume(IdBuf::new("v1")), AssignmentKey::Task(IdBuf::new("t1"))];
     assert!(sent.keys().eq(&expected));
 }
 
@@ -103,8 +108,8 @@ async fn limits_the_volume_fields_of_a_status() {
             ..TaskStatus::default()
         });
         let update = TaskStatusUpdate { task_id: "t1".into(), status };
-        record_task_statuses(&world.store, &clock(), &[("a", &update)]).await.unwrap();
-        let stored = world.store.view().get::<Task>("t1").unwrap().status.clone().unwrap();
+        record_task_statuses(&world.store, &clock(), &[(Id::new("a"), &update)]).await.unwrap();
+        let stored = world.store.view().get::<Task>(Id::new("t1")).unwrap().status.clone().unwrap();
         assert_eq!((stored.awaiting_volumes, stored.created_volumes.len()), (is_awaiting, 0));
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
-use swarm_api::time::to_nanos;
-use swarm_api::{HttpTraffic, Service};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
+use swarm_api::{HttpTraffic, Node, Service};
 
 use super::counts::TrafficCounts;
 
@@ -15,14 +16,14 @@ const MAX_REQUESTS: u64 = 1 << 40;
 pub struct StepId {
     spec_version: u64,
     step: u32,
-    started_at: i64,
+    started_at: UnixTime,
 }
 
 impl StepId {
     /// Returns the step that the service's canary release has started, if any.
     pub fn of(service: &Service) -> Option<StepId> {
         let state = service.canary.as_ref().filter(|s| s.spec_version == service.spec_version)?;
-        let started_at = to_nanos(state.step_started_at.as_ref()?);
+        let started_at = UnixTime::from(state.step_started_at.as_ref()?);
         Some(StepId { spec_version: state.spec_version, step: state.step, started_at })
     }
 }
@@ -37,12 +38,12 @@ pub struct VersionCounts {
 #[derive(Debug, Default)]
 pub(super) struct CanaryRecord {
     step: Option<StepId>,
-    by_node: HashMap<String, VersionCounts>,
+    by_node: HashMap<IdBuf<Node>, VersionCounts>,
 }
 
 impl CanaryRecord {
     /// Adds a report entry to the current step, and discards the counts of an earlier one.
-    pub(super) fn add(&mut self, service: &Service, node_id: &str, entry: &HttpTraffic) {
+    pub(super) fn add(&mut self, service: &Service, node_id: &Id<Node>, entry: &HttpTraffic) {
         let step = StepId::of(service);
         if self.step != step {
             *self = CanaryRecord { step, ..CanaryRecord::default() };

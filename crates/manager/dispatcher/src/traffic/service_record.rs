@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swarm_api::{HttpTraffic, Service};
+use swarm_api::id::Id;
+use swarm_api::{HttpTraffic, Node, Service};
 use swarm_rpc::TrafficRate;
 use tokio::time::Instant;
 
@@ -34,7 +35,7 @@ impl ServiceRecord {
     pub(super) fn add(
         &mut self,
         service: &Service,
-        node_id: &str,
+        node_id: &Id<Node>,
         entry: &HttpTraffic,
         now: Instant,
     ) {

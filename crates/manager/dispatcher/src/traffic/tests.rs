@@ -1,3 +1,5 @@
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Cluster, ClusterSpec, HttpRoute, HttpSettings, ServiceSpec};
 use swarm_raft_store::{Store, StoreError};
 use tokio::time::advance;
@@ -9,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Returns a store with the proxy nodes `a` and `b`, the node `other`, the routed service `web` and the service `db`.
 async fn store() -> Store {
     let store = Store::standalone();
-    let result = store.transact(0, |tx| {
+    let result = store.transact(UnixTime::EPOCH, |tx| {
         let constraints = vec!["node.id!=other".to_owned()];
         let http = Some(HttpSettings { constraints, ..HttpSettings::default() });
         let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
@@ -44,7 +46,8 @@ fn entry(service: &str, spec_version: u64, requests: u64, errors: u64) -> HttpTr
 }
 
 fn report(records: &TrafficRecords, store: &Store, node_id: &str, entries: &[HttpTraffic]) {
-    let report = TrafficReport { node_id, session_id: "first", period: SECOND, entries };
+    let report =
+        TrafficReport { node_id: Id::new(node_id), session_id: "first", period: SECOND, entries };
     records.add_report(&store.view(), &report);
 }
 
@@ -57,24 +60,24 @@ async fn sums_the_reports_of_all_proxies() {
         report(&records, &store, "b", &[HttpTraffic { active: 2, ..entry("web", 0, 10, 0) }]);
     }
     let expected = TrafficRate { requests_per_second: 40.0, errors_per_second: 3.0, active: 2 };
-    assert_eq!(records.rates()["web"], expected);
+    assert_eq!(records.rates()[Id::new("web")], expected);
     advance(MIN_RATE_WINDOW).await;
-    assert_eq!(records.rates()["web"], TrafficRate::default());
+    assert_eq!(records.rates()[Id::new("web")], TrafficRate::default());
 }
 
 #[tokio::test(start_paused = true)]
 async fn canary_step_counts_requests_only_while_they_are_split() {
     let (store, records) = (store().await, TrafficRecords::default());
-    let step = StepId::of(store.view().get("web").unwrap()).unwrap();
+    let step = StepId::of(store.view().get(Id::new("web")).unwrap()).unwrap();
     report(&records, &store, "a", &[entry("web", 0, 7, 0)]);
-    let result = store.transact::<_, StoreError>(0, |tx| {
-        let mut service = tx.view().get::<Service>("web").unwrap().clone();
+    let result = store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| {
+        let mut service = tx.view().get::<Service>(Id::new("web")).unwrap().clone();
         service.canary.as_mut().unwrap().percent = 0;
         tx.update(service)
     });
     result.await.unwrap();
     report(&records, &store, "a", &[entry("web", 0, 100, 0)]);
-    assert_eq!(records.canary_counts("web", step)[0].stable.requests, 7);
+    assert_eq!(records.canary_counts(Id::new("web"), step)[0].stable.requests, 7);
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,8 +91,8 @@ async fn limits_hostile_reports() {
     report(&records, &store, "a", &versions);
     let latency_buckets = vec![u64::MAX; 1000];
     report(&records, &store, "a", &[HttpTraffic { latency_buckets, ..entry("web", 100, 5, 9) }]);
-    let step = StepId::of(store.view().get("web").unwrap()).unwrap();
-    let [VersionCounts { stable, canary }] = records.canary_counts("web", step)[..] else {
+    let step = StepId::of(store.view().get(Id::new("web")).unwrap()).unwrap();
+    let [VersionCounts { stable, canary }] = records.canary_counts(Id::new("web"), step)[..] else {
         panic!()
     };
     assert_eq!((canary.errors, canary.latency_buckets.iter().sum::<u64>()), (5, 5));
@@ -109,11 +112,15 @@ async fn coverage_requires_uninterrupted_reports_of_every_proxy() {
     assert_eq!(records.coverage(&store.view()), Some(Coverage { from, until: from }));
 
     let entries = [entry("web", 100, 1000, 0)];
-    let reconnected =
-        TrafficReport { node_id: "b", session_id: "second", period: SECOND, entries: &entries };
+    let reconnected = TrafficReport {
+        node_id: Id::new("b"),
+        session_id: "second",
+        period: SECOND,
+        entries: &entries,
+    };
     records.add_report(&store.view(), &reconnected);
     let now = Instant::now();
     assert_eq!(records.coverage(&store.view()), Some(Coverage { from: now, until: now }));
-    assert_eq!(records.last_active("web"), Some(now));
-    assert_eq!(records.rates()["web"], TrafficRate::default(), "a backlog is not a rate");
+    assert_eq!(records.last_active(Id::new("web")), Some(now));
+    assert_eq!(records.rates()[Id::new("web")], TrafficRate::default(), "a backlog is not a rate");
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use prost_types::Timestamp;
+use swarm_api::time::UnixTime;
 use swarm_rpc::UsageSample;
 
 /// Number of values per sample.
@@ -105,10 +106,10 @@ impl History {
         }
     }
 
-    /// Returns the samples since `from` (seconds since the epoch), oldest first, at the highest available resolution.
-    pub fn since(&self, from: i64) -> Vec<UsageSample> {
+    /// Returns the samples since `from`, oldest first, at the highest available resolution.
+    pub fn since(&self, from: UnixTime) -> Vec<UsageSample> {
         // Each level contributes only the period before the oldest sample of the finer levels.
-        let from = clamp_seconds(from);
+        let from = clamp_seconds(Timestamp::from(from).seconds);
         let mut until = u32::MAX;
         let mut newest_first = Vec::new();
         for level in &self.0 {
@@ -144,17 +145,17 @@ mod tests {
 
     #[test]
     fn averages_samples_older_than_ten_minutes() {
-        let samples = history(156).since(0);
+        let samples = history(156).since(UnixTime::EPOCH);
         assert_eq!(times(&samples)[..5], [60, 120, 180, 185, 190]);
         assert_eq!((samples[0].memory_bytes, samples.len()), (6, 3 + 120));
-        assert_eq!(times(&history(156).since(770)), [770, 775, 780]);
+        assert_eq!(times(&history(156).since(UnixTime::from_nanos(770))), [770, 775, 780]);
     }
 
     #[test]
     fn history_is_bounded_and_ordered() {
         let week = 7 * 24 * 3600;
         let history = history(week / 5);
-        let samples = history.since(0);
+        let samples = history.since(UnixTime::EPOCH);
         assert!(times(&samples).is_sorted_by(|a, b| a < b));
         assert!(times(&samples)[0] > week - 25 * 3600, "{:?}", samples[0]);
         let bytes: usize =

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::{Node, NodeRole, name};
 use swarm_raft_store::View;
 use swarm_rpc::{IssueApiCertificateRequest, IssueApiCertificateResponse};
@@ -26,7 +27,7 @@ pub fn issue(
     now: SystemTime,
 ) -> Result<IssueApiCertificateResponse, ApiError> {
     let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-    let node = find_member(view, node_id)?;
+    let node = find_member(view, Id::new(node_id))?;
 
     let allowed =
         request.names.into_iter().filter(|name| is_name_allowed(view, node, remote_ip, name));

@@ -7,6 +7,7 @@
 
 use swarm_access::authorize::is_removed;
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_ca::check_recovery;
 use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
@@ -19,7 +20,7 @@ impl NodeCa {
         &self,
         request: &RecoverCertificateRequest,
     ) -> Result<IssuedCertificate, ApiError> {
-        let now = self.clock.now();
+        let now = self.clock.system_time();
         let view = self.store.view();
         let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
         let root_ca = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
@@ -37,12 +38,13 @@ impl NodeCa {
         })?;
 
         let node_id = claim.node_id;
-        if is_removed(&view, &node_id) {
+        if is_removed(&view, Id::new(&node_id)) {
             return Err(ApiError::NodeRemoved(node_id));
         }
 
-        let tls =
-            view.get::<Node>(&node_id).and_then(|node| node.description.as_ref()?.tls.as_ref());
+        let tls = view
+            .get::<Node>(Id::new(&node_id))
+            .and_then(|node| node.description.as_ref()?.tls.as_ref());
         if tls.is_some_and(|tls| claim.not_before < tls.not_before) {
             let message = format!(
                 "cannot recover certificate: node {node_id} was issued a newer certificate; if \
@@ -51,7 +53,7 @@ impl NodeCa {
             return Err(self.record_failure(now, ApiError::Denied(message)));
         }
 
-        let issued = issue_for_member(&view, cluster, &node_id, &request.csr_der, now)?;
+        let issued = issue_for_member(&view, cluster, Id::new(&node_id), &request.csr_der, now)?;
         tracing::info!(node = node_id, "replaced an expired certificate");
         Ok(issued)
     }

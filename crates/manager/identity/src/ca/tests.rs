@@ -1,3 +1,5 @@
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_ca::{Caller, Identity, Root, new_csr};
 use swarm_raft_store::StoreError;
 
@@ -35,7 +37,7 @@ async fn swarm() -> Swarm {
         data_path_port: 4790,
         ..Cluster::default()
     };
-    let result = store.transact(0, |tx| tx.create(cluster.clone())).await;
+    let result = store.transact(UnixTime::EPOCH, |tx| tx.create(cluster.clone())).await;
     result.unwrap();
     let ca = NodeCa::new(store.clone(), Clock::system());
     Swarm { ca, store, worker_token, manager_token }
@@ -88,7 +90,7 @@ async fn temporary(swarm: &Swarm, expires_at: SystemTime, single_use: bool) -> S
         single_use,
         used_by: String::new(),
     };
-    let commit = swarm.store.transact(0, |tx| {
+    let commit = swarm.store.transact(UnixTime::EPOCH, |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         cluster.root_ca.as_mut().unwrap().temporary_tokens.push(record.clone());
         tx.update(cluster)
@@ -136,8 +138,8 @@ async fn invalid_token_creates_no_node() {
 async fn renewal_uses_current_role_and_requires_membership() {
     let swarm = swarm().await;
     let node = swarm.join(&csr(), &swarm.worker_token).await.unwrap();
-    let promoted = swarm.store.transact(0, |tx| {
-        let mut node = tx.view().get::<Node>(&node.node_id).cloned().unwrap();
+    let promoted = swarm.store.transact(UnixTime::EPOCH, |tx| {
+        let mut node = tx.view().get::<Node>(Id::new(&node.node_id)).cloned().unwrap();
         node.set_role(NodeRole::Manager);
         tx.update(node)
     });
@@ -174,7 +176,7 @@ async fn old_tokens_use_new_root_during_rotation() {
     let swarm = swarm().await;
     let now = SystemTime::now();
     let new_root = Root::generate("c1", now).unwrap();
-    let rotation = swarm.store.transact(0, |tx| {
+    let rotation = swarm.store.transact(UnixTime::EPOCH, |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         crate::root_rotation::start(&mut cluster, &new_root, now)?;
         Ok::<_, ApiError>(tx.update(cluster)?)
@@ -208,8 +210,8 @@ async fn recovery_requires_latest_certificate() {
             root.issue_node_cert(&csr, &node_id, NodeRole::Worker, "c1", hour, issued_at).unwrap();
         Identity::new(pem, key, root.certificate_pem().into()).unwrap()
     });
-    let update = swarm.store.transact(0, |tx| {
-        let mut node = tx.view().get::<Node>(&node_id).cloned().unwrap();
+    let update = swarm.store.transact(UnixTime::EPOCH, |tx| {
+        let mut node = tx.view().get::<Node>(Id::new(&node_id)).cloned().unwrap();
         node.description.get_or_insert_default().tls = Some(new.tls_info());
         tx.update(node)
     });
@@ -251,8 +253,8 @@ async fn worker_api_certificate_contains_only_verified_names() {
     let manager = swarm.join(&csr(), &swarm.manager_token).await.unwrap().node_id;
     let worker = swarm.join(&csr(), &swarm.worker_token).await.unwrap().node_id;
     let set_description = async |id: &str, join_hostname: &str, hostname: &str, address: &str| {
-        let updated = swarm.store.transact(0, |tx| {
-            let mut node = tx.view().get::<Node>(id).cloned().unwrap();
+        let updated = swarm.store.transact(UnixTime::EPOCH, |tx| {
+            let mut node = tx.view().get::<Node>(Id::new(id)).cloned().unwrap();
             (node.join_hostname, node.status) = (join_hostname.into(), None);
             node.description = Some(NodeDescription {
                 hostname: hostname.into(),

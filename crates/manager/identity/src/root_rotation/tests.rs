@@ -1,3 +1,5 @@
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, ClusterSpec, NodeDescription, NodeTlsInfo};
 use swarm_raft_store::StoreError;
 use tokio_util::sync::CancellationToken;
@@ -57,7 +59,7 @@ fn second_rotation_supersedes_or_cancels_first() {
 
 async fn store_with(nodes: &[Node], cluster: &Cluster) -> Store {
     let store = Store::standalone();
-    let result = store.transact(0, |tx| {
+    let result = store.transact(UnixTime::EPOCH, |tx| {
         tx.create(cluster.clone())?;
         nodes.iter().try_for_each(|node| tx.create(node.clone()))
     });
@@ -107,7 +109,7 @@ async fn reconciler_installs_root_and_tokens_after_last_node() {
     ));
     let mut commits = store.subscribe();
     // Removing the only lagging node unblocks the rotation.
-    store.transact(0, |tx| tx.remove::<Node>("b")).await.unwrap();
+    store.transact(UnixTime::EPOCH, |tx| tx.remove::<Node>(Id::new("b"))).await.unwrap();
     let root_ca = loop {
         let _ = commits.next().await;
         let root_ca = store.view().cluster().and_then(|c| c.root_ca.clone()).unwrap();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 
 use ipnet::{IpNet, Ipv6Net};
+use swarm_api::id::Id;
 use swarm_api::{Network, id};
 
 use super::address_pool::configured_pools;
@@ -21,7 +22,7 @@ pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6N
         }
     }
 
-    let subnet = find_free(pass, &network.id)?;
+    let subnet = find_free(pass, network.id())?;
     Some((subnet, first_host(subnet)))
 }
 
@@ -45,7 +46,7 @@ fn ula_pool(cluster_id: &str) -> Ipv6Net {
 }
 
 /// Returns the first free subnet, probing linearly from a hash of the network ID.
-fn find_free(pass: &Pass<'_>, network_id: &str) -> Option<Ipv6Net> {
+fn find_free(pass: &Pass<'_>, network_id: &Id<Network>) -> Option<Ipv6Net> {
     let pool = ipv6_pool(pass);
     let used: BTreeSet<Ipv6Net> = pass.all_networks().filter_map(claimed_subnet).collect();
     let count = subnet_count(pool);

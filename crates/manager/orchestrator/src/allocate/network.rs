@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Driver, Network, id};
 
@@ -21,11 +22,11 @@ const LAST_VNI: u32 = (1 << 24) - 1;
 pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     let mut pending: Vec<Network> =
         pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
-    pending.sort_by_key(|n| (!n.is_ingress(), n.id.clone()));
+    pending.sort_by_key(|n| (!n.is_ingress(), n.id().to_owned()));
 
     for mut network in pending {
         if needs_vni(&network) {
-            network.vni = find_free_vni(pass, &network.id).unwrap_or(0);
+            network.vni = find_free_vni(pass, network.id()).unwrap_or(0);
         }
         assign_subnets(pass, &mut network);
 
@@ -37,7 +38,7 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
             network.gateway6 = gateway.to_string();
         }
 
-        pass.networks.insert(network.id.clone(), network);
+        pass.networks.insert(network.id().to_owned(), network);
     }
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn release_networks(pass: &mut Pass<'_>) {
 
     let pools = IpPools::new(pass);
     pass.released_networks =
-        removed.map(|n| n.id.clone()).filter(|id| pools.is_unused(id)).collect();
+        removed.map(|n| n.id().to_owned()).filter(|id| pools.is_unused(id)).collect();
 }
 
 fn needs_vni(network: &Network) -> bool {
@@ -97,7 +98,7 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
 
 /// Returns the first free VXLAN ID, probing linearly from a hash of the network ID. This avoids immediately reusing the
 /// ID of a removed network that nodes may still be tearing down.
-fn find_free_vni(pass: &Pass<'_>, network_id: &str) -> Option<u32> {
+fn find_free_vni(pass: &Pass<'_>, network_id: &Id<Network>) -> Option<u32> {
     let used: BTreeSet<u32> = pass.networks_with_removed().map(|n| n.vni).collect();
     let count = u64::from(LAST_VNI - FIRST_VNI + 1);
     // The remainder is less than `count`, which fits in 24 bits.

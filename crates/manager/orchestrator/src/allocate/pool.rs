@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::{IpamConfig, Network, Node, Service, Task, subnet};
 
@@ -19,7 +20,7 @@ use crate::pass::addresses::{AddressIndex, AddressRefs, adjust_count};
 /// Address pools by network ID, built lazily.
 pub(crate) struct IpPools {
     addresses: AddressIndex,
-    pools: BTreeMap<String, Option<IpPool>>,
+    pools: BTreeMap<IdBuf<Network>, Option<IpPool>>,
 }
 
 /// Allocation state of one network.
@@ -56,7 +57,7 @@ impl IpPools {
     }
 
     /// Returns whether the network has no allocated addresses.
-    pub(crate) fn is_unused(&self, network_id: &str) -> bool {
+    pub(crate) fn is_unused(&self, network_id: &Id<Network>) -> bool {
         self.addresses.get(network_id).in_use.is_empty()
     }
 
@@ -64,7 +65,7 @@ impl IpPools {
     pub(crate) fn allocate(
         &mut self,
         pass: &mut Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
     ) -> Result<String, AllocationError> {
         self.allocate_with(pass, network_id, IpPool::next_from_bottom)
     }
@@ -73,7 +74,7 @@ impl IpPools {
     pub(crate) fn allocate_vip(
         &mut self,
         pass: &mut Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
     ) -> Result<String, AllocationError> {
         self.allocate_with(pass, network_id, IpPool::next_from_top)
     }
@@ -82,7 +83,7 @@ impl IpPools {
     pub(crate) fn claim(
         &mut self,
         pass: &Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
         address: &str,
     ) -> Result<(), AllocationError> {
         let pool = self.require(pass, network_id)?;
@@ -111,7 +112,7 @@ impl IpPools {
     pub(crate) fn count_users(
         &mut self,
         pass: &Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
         address: IpAddr,
     ) -> Result<usize, AllocationError> {
         let pool = self.require(pass, network_id)?;
@@ -125,7 +126,7 @@ impl IpPools {
     }
 
     /// Records another user of an address whose users have been counted.
-    pub(crate) fn add_user(&mut self, network_id: &str, address: IpAddr) {
+    pub(crate) fn add_user(&mut self, network_id: &Id<Network>, address: IpAddr) {
         let Some(Some(pool)) = self.pools.get_mut(network_id) else { return };
         let usage = Arc::make_mut(&mut pool.usage);
         match address {
@@ -135,7 +136,7 @@ impl IpPools {
     }
 
     /// Releases an address that was allocated in this pass or is no longer needed.
-    pub(crate) fn release(&mut self, network_id: &str, address: &str) {
+    pub(crate) fn release(&mut self, network_id: &Id<Network>, address: &str) {
         if let Some(Some(pool)) = self.pools.get_mut(network_id)
             && let Ok(address) = address.parse::<Ipv4Addr>().map(u32::from)
         {
@@ -146,12 +147,12 @@ impl IpPools {
     }
 
     /// Returns whether the network has no free addresses.
-    pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &str) -> bool {
+    pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &Id<Network>) -> bool {
         self.get(pass, network_id).is_some_and(|pool| pool.free_count() == 0)
     }
 
     /// Returns the network's pool, or `None` if it has no subnet yet.
-    pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &str) -> Option<&mut IpPool> {
+    pub(crate) fn get(&mut self, pass: &Pass<'_>, network_id: &Id<Network>) -> Option<&mut IpPool> {
         let pool = self.pools.entry(network_id.to_owned());
         let pool = pool.or_insert_with(|| {
             let network = pass.network(network_id)?;
@@ -169,7 +170,7 @@ impl IpPools {
     fn require(
         &mut self,
         pass: &Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
     ) -> Result<&mut IpPool, AllocationError> {
         self.get(pass, network_id)
             .ok_or_else(|| no_subnet_error(pass, network_name(pass, network_id)))
@@ -179,7 +180,7 @@ impl IpPools {
     fn allocate_with(
         &mut self,
         pass: &mut Pass<'_>,
-        network_id: &str,
+        network_id: &Id<Network>,
         select_address: fn(&mut IpPool) -> Option<u32>,
     ) -> Result<String, AllocationError> {
         let pool = self.require(pass, network_id)?;
@@ -347,6 +348,6 @@ fn range_len(range: &RangeInclusive<u32>) -> u64 {
 }
 
 /// Returns the network's name for an error, or its ID if it no longer exists.
-pub(crate) fn network_name(pass: &Pass<'_>, network_id: &str) -> String {
-    pass.network(network_id).map_or(network_id, Stored::name).to_owned()
+pub(crate) fn network_name(pass: &Pass<'_>, network_id: &Id<Network>) -> String {
+    pass.network(network_id).map_or(network_id.as_str(), Stored::name).to_owned()
 }

@@ -1,6 +1,7 @@
 //! Allocation of service virtual IPs and published ports.
 
-use swarm_api::{Endpoint, EndpointMode, Service, VirtualIp, name};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Endpoint, EndpointMode, Network, Service, VirtualIp, name};
 
 use super::AllocationError;
 use super::pool::IpPools;
@@ -13,7 +14,7 @@ use crate::slot::ingress_network;
 pub(crate) fn allocate_service(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
-    service_id: &str,
+    service_id: &Id<Service>,
 ) -> Result<(), AllocationError> {
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
     let spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
@@ -31,15 +32,17 @@ pub(crate) fn allocate_service(
     network_ids.retain(|id| service.task_spec().and_then(|t| t.static_attachment(id)).is_none());
 
     let mut endpoint = service.endpoint.take().unwrap_or_default();
-    endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
+    endpoint.virtual_ips.retain(|vip| network_ids.iter().any(|id| *id == vip.network_id()));
     let mut vip_error = None;
     for network_id in network_ids {
-        if endpoint.virtual_ips.iter().any(|vip| vip.network_id == network_id) {
+        if endpoint.virtual_ips.iter().any(|vip| vip.network_id() == network_id) {
             continue;
         }
         let pools = pools.get_or_insert_with(|| IpPools::new(pass));
         match pools.allocate_vip(pass, &network_id) {
-            Ok(address) => endpoint.virtual_ips.push(VirtualIp { network_id, address }),
+            Ok(address) => {
+                endpoint.virtual_ips.push(VirtualIp { network_id: network_id.into(), address })
+            }
             Err(error) => vip_error = Some(error),
         }
     }
@@ -61,21 +64,21 @@ pub(crate) fn allocate_service(
 pub(crate) fn service_networks(
     pass: &Pass<'_>,
     service: &Service,
-) -> Result<Vec<String>, AllocationError> {
-    let mut networks = Vec::new();
+) -> Result<Vec<IdBuf<Network>>, AllocationError> {
+    let mut networks: Vec<IdBuf<Network>> = Vec::new();
     let configs = service.networks();
     for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
-        let Some(network) = pass.network(&config.target) else {
+        let Some(network) = pass.network(config.network_id()) else {
             return Err(AllocationError::NetworkRemoved { network: config.target.clone() });
         };
-        if !networks.contains(&network.id) {
-            networks.push(network.id.clone());
+        if networks.iter().all(|id| *id != network.id()) {
+            networks.push(network.id().to_owned());
         }
     }
 
     if service.has_ingress_ports() {
         let network = ingress_network(pass).ok_or(AllocationError::IngressRemoved)?;
-        networks.push(network.id.clone());
+        networks.push(network.id().to_owned());
     }
 
     Ok(networks)

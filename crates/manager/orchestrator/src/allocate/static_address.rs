@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use swarm_api::{NetworkAttachmentConfig, Service, Task, TaskState};
+use swarm_api::id::Id;
+use swarm_api::{Network, NetworkAttachmentConfig, Service, Task, TaskState};
 
 use super::AllocationError;
 use super::pool::{IpPools, network_name};
@@ -19,9 +20,9 @@ pub(super) fn check_available(
 ) -> Result<(), AllocationError> {
     for config in task.spec.iter().flat_map(|spec| &spec.networks) {
         for address in config.static_addresses() {
-            let network_id = config.target.as_str();
+            let network_id = config.network_id();
             let is_reserved = has_address(service.networks(), network_id, address);
-            let own_tasks = pass.tasks_of_service(&service.id);
+            let own_tasks = pass.tasks_of_service(service.id());
             let holders: Vec<&Task> =
                 own_tasks.filter(|other| holds_address(other, network_id, address)).collect();
 
@@ -53,22 +54,26 @@ fn may_run_concurrently(pass: &Pass<'_>, task: &Task, holder: &Task) -> bool {
 pub(crate) fn has_obsolete_address(service: &Service, task: &Task) -> bool {
     task.spec.iter().flat_map(|spec| &spec.networks).any(|config| {
         let mut addresses = config.static_addresses();
-        addresses.any(|address| !has_address(service.networks(), &config.target, address))
+        addresses.any(|address| !has_address(service.networks(), config.network_id(), address))
     })
 }
 
-fn has_address(configs: &[NetworkAttachmentConfig], network_id: &str, address: IpAddr) -> bool {
-    let on_network = configs.iter().filter(|config| config.target == network_id);
+fn has_address(
+    configs: &[NetworkAttachmentConfig],
+    network_id: &Id<Network>,
+    address: IpAddr,
+) -> bool {
+    let on_network = configs.iter().filter(|config| config.network_id() == network_id);
     on_network.flat_map(NetworkAttachmentConfig::static_addresses).any(|other| other == address)
 }
 
 /// Returns whether the task is assigned to a node and has the address, whether static or not.
-pub fn holds_address(task: &Task, network_id: &str, address: IpAddr) -> bool {
+pub fn holds_address(task: &Task, network_id: &Id<Network>, address: IpAddr) -> bool {
     let is_held = match address {
         IpAddr::V4(_) => task
             .networks
             .iter()
-            .any(|a| a.network_id == network_id && a.address.parse() == Ok(address)),
+            .any(|a| a.network_id() == network_id && a.address.parse() == Ok(address)),
         IpAddr::V6(_) => task.spec.iter().any(|s| has_address(&s.networks, network_id, address)),
     };
     is_held && task.occupies_node()

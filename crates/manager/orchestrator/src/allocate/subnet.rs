@@ -1,6 +1,7 @@
 //! IPv4 subnet selection for new networks and automatic expansion of exhausted networks.
 
 use ipnet::Ipv4Net;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Network, Node};
 
@@ -64,7 +65,7 @@ pub(crate) fn can_expand(network: &Network) -> bool {
 
 /// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which keeps the number of
 /// subnets small. Existing subnets and addresses are unchanged.
-pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
+pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &Id<Network>) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
 
     let current_size: u64 = network.subnets().iter().map(address_count).sum();
@@ -90,7 +91,7 @@ pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &str) -> Option<Ip
     })?;
 
     network.extra_subnets.push(subnet.to_string());
-    pass.networks.insert(network.id.clone(), network);
+    pass.networks.insert(network.id().to_owned(), network);
     Some(subnet)
 }
 

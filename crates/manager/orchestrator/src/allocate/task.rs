@@ -1,6 +1,7 @@
 //! Address allocation for scheduled tasks.
 
-use swarm_api::{NetworkAttachment, Service, Task, name};
+use swarm_api::id::Id;
+use swarm_api::{Network, NetworkAttachment, Node, Service, Task, name};
 
 use super::node::{add_node_attachment, node_address};
 use super::pool::IpPools;
@@ -15,17 +16,17 @@ pub(crate) fn attach_task(
     pools: &mut IpPools,
     service: &Service,
     task: &Task,
-    node_id: &str,
+    node_id: &Id<Node>,
 ) -> Result<Vec<NetworkAttachment>, AllocationError> {
     let mut attachments = task_attachments(pass, service, task)?;
     static_address::check_available(pass, pools, service, task)?;
 
     for index in 0..attachments.len() {
-        match task_address(pass, pools, task, node_id, &attachments[index].network_id) {
+        match task_address(pass, pools, task, node_id, attachments[index].network_id()) {
             Ok(address) => attachments[index].address = address,
             Err(error) => {
                 for allocated in &attachments[..index] {
-                    pools.release(&allocated.network_id, &allocated.address);
+                    pools.release(allocated.network_id(), &allocated.address);
                 }
                 return Err(error);
             }
@@ -34,7 +35,7 @@ pub(crate) fn attach_task(
 
     for config in task.spec.iter().flat_map(|spec| &spec.networks) {
         if let Some(address) = config.static_ipv6() {
-            pools.add_user(&config.target, address.into());
+            pools.add_user(config.network_id(), address.into());
         }
     }
     Ok(attachments)
@@ -45,8 +46,8 @@ fn task_address(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,
     task: &Task,
-    node_id: &str,
-    network_id: &str,
+    node_id: &Id<Node>,
+    network_id: &Id<Network>,
 ) -> Result<String, AllocationError> {
     let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(network_id));
     let Some(address) = config.and_then(|config| config.static_ipv4()) else {
@@ -62,8 +63,8 @@ fn task_address(
 pub(crate) fn allocate_address(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,
-    node_id: &str,
-    network_id: &str,
+    node_id: &Id<Node>,
+    network_id: &Id<Network>,
 ) -> Result<String, AllocationError> {
     ensure_node_attached(pass, pools, node_id, network_id)?;
 
@@ -78,8 +79,8 @@ pub(crate) fn allocate_address(
 pub(crate) fn claim_address(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,
-    node_id: &str,
-    network_id: &str,
+    node_id: &Id<Node>,
+    network_id: &Id<Network>,
     address: &str,
 ) -> Result<String, AllocationError> {
     pools.claim(pass, network_id, address)?;
@@ -93,8 +94,8 @@ pub(crate) fn claim_address(
 fn ensure_node_attached(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,
-    node_id: &str,
-    network_id: &str,
+    node_id: &Id<Node>,
+    network_id: &Id<Network>,
 ) -> Result<(), AllocationError> {
     if node_address(pass, node_id, network_id).is_some() {
         return Ok(());
@@ -111,7 +112,7 @@ fn task_attachments(
     let mut attachments: Vec<NetworkAttachment> = Vec::new();
     let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
     for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
-        if pass.network(&config.target).is_none() {
+        if pass.network(config.network_id()).is_none() {
             return Err(AllocationError::NetworkRemoved { network: config.target.clone() });
         }
         let network_id = config.target.clone();

@@ -1,6 +1,8 @@
 //! Address and subnet usage reports for users, computed with the allocator's own logic.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{Driver, Network, NetworkUsage, PoolUsage, Service};
 use swarm_raft_store::View;
 
@@ -28,7 +30,7 @@ pub struct AddressUsage {
 pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> AddressUsage {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
-    let pass = Pass::new(&cache, 0, &mut no_ids);
+    let pass = Pass::new(&cache, UnixTime::EPOCH, &mut no_ids);
     let mut pools = IpPools::new(&pass);
 
     let mut networks: Vec<NetworkUsage> =
@@ -42,21 +44,21 @@ pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> Ad
 }
 
 fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> NetworkUsage {
-    let in_network = |id: &str, address: &str| id == network.id && !address.is_empty();
+    let in_network = |id: &Id<Network>, address: &str| id == network.id() && !address.is_empty();
 
     let vips = pass.all_services().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
-    let services = vips.filter(|vip| in_network(&vip.network_id, &vip.address)).count() as u64;
+    let services = vips.filter(|vip| in_network(vip.network_id(), &vip.address)).count() as u64;
 
     let of_nodes = pass.all_nodes().flat_map(|node| &node.attachments);
-    let nodes = of_nodes.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+    let nodes = of_nodes.filter(|a| in_network(a.network_id(), &a.address)).count() as u64;
 
     // Standalone containers are reported as tasks.
     let of_tasks = pass.all_tasks().filter(|t| !t.is_terminal()).flat_map(|t| &t.networks);
     let of_containers = pass.all_nodes().flat_map(|node| &node.container_attachments);
-    let tasks = of_tasks.filter(|a| in_network(&a.network_id, &a.address)).count() as u64
-        + of_containers.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+    let tasks = of_tasks.filter(|a| in_network(a.network_id(), &a.address)).count() as u64
+        + of_containers.filter(|a| in_network(a.network_id(), &a.address)).count() as u64;
 
-    let pool = pools.get(pass, &network.id);
+    let pool = pools.get(pass, network.id());
     let (size, free) = pool.map_or((0, 0), |pool| (pool.size(), pool.free_count()));
     let mut subnets: Vec<String> = network.subnets().iter().map(ToString::to_string).collect();
     subnets.extend(network.ipv6_subnet().map(|net| net.to_string()));
@@ -86,10 +88,14 @@ fn add_projection(
     let additional_replicas = replicas.saturating_sub(current_replicas);
 
     for id in service_networks(pass, service).unwrap_or_default() {
-        let Some(usage) = networks.iter_mut().find(|u| u.network_id == id) else { continue };
+        let Some(usage) = networks.iter_mut().find(|u| u.network_id == id.as_str()) else {
+            continue;
+        };
         let is_overlay = pass.network(&id).is_some_and(|n| n.driver() == Driver::Overlay);
         let new_nodes = pass.all_nodes().filter(|node| {
-            is_overlay && node.is_available() && node.attachments.iter().all(|a| a.network_id != id)
+            is_overlay
+                && node.is_available()
+                && node.attachments.iter().all(|a| a.network_id() != id)
         });
         usage.additional_tasks = additional_replicas;
         usage.additional_nodes = additional_replicas.min(new_nodes.count() as u64);

@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{ContainerAttachment, Network, Node, NodeRole};
 use swarm_raft_store::View;
 
@@ -29,7 +31,7 @@ impl NetworkConnector {
     ) -> SyncResult {
         self.0.update(view);
         let mut no_ids = String::new;
-        let mut pass = Pass::new(&self.0, 0, &mut no_ids);
+        let mut pass = Pass::new(&self.0, UnixTime::EPOCH, &mut no_ids);
 
         let mut node = node.clone();
         // Release removed attachments first, so that their addresses can be reused.
@@ -47,7 +49,7 @@ impl NetworkConnector {
         }
 
         // The node may have been attached to new networks.
-        let mut node = pass.nodes.remove(&node.id).unwrap_or(node);
+        let mut node = pass.nodes.remove(node.id()).unwrap_or(node);
         node.container_attachments = results.iter().flatten().cloned().collect();
         SyncResult { node, networks: pass.networks.into_values().collect(), results }
     }
@@ -61,7 +63,8 @@ fn container_address(
     attachment: &ContainerAttachment,
 ) -> Result<String, AllocationError> {
     let node = quota.node;
-    let ContainerAttachment { network_id, address, .. } = attachment;
+    let network_id = attachment.network_id();
+    let address = &attachment.address;
 
     // A node that missed an earlier response repeats its request, and gets the same address.
     let existing =
@@ -74,9 +77,9 @@ fn container_address(
 
     quota.charge(pass, pools, network_id)?;
     if address.is_empty() {
-        allocate_address(pass, pools, &node.id, network_id)
+        allocate_address(pass, pools, node.id(), network_id)
     } else {
-        claim_address(pass, pools, &node.id, network_id, address)
+        claim_address(pass, pools, node.id(), network_id, address)
     }
 }
 
@@ -85,7 +88,7 @@ struct AddressQuota<'n> {
     /// The node, with only its retained attachments.
     node: &'n Node,
     /// Remaining number of addresses, by network ID.
-    remaining: HashMap<String, u64>,
+    remaining: HashMap<IdBuf<Network>, u64>,
 }
 
 impl AddressQuota<'_> {
@@ -94,7 +97,7 @@ impl AddressQuota<'_> {
         &mut self,
         pass: &Pass<'_>,
         pools: &mut IpPools,
-        network_id: &str,
+        network_id: &Id<Network>,
     ) -> Result<(), AllocationError> {
         let node = self.node;
         let Some(pool) = pools.get(pass, network_id) else { return Ok(()) };
@@ -104,13 +107,13 @@ impl AddressQuota<'_> {
 
         let remaining = self.remaining.entry(network_id.to_owned()).or_insert_with(|| {
             let containers = node.container_attachments.iter();
-            let used = containers.filter(|a| a.network_id == network_id).count() as u64;
+            let used = containers.filter(|a| a.network_id() == network_id).count() as u64;
             if pool.auto_expands() {
                 return (pool.size() / 2).saturating_sub(used);
             }
 
             // Keep at least as many addresses free as the containers use. The node may need one too.
-            let is_attached = node.attachments.iter().any(|a| a.network_id == network_id);
+            let is_attached = node.attachments.iter().any(|a| a.network_id() == network_id);
             pool.free_count().saturating_sub(used + u64::from(!is_attached)) / 2
         });
 

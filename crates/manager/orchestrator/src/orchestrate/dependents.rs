@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{RunState, Service, TaskState, UpdateState};
 
 use crate::job;
@@ -13,7 +15,7 @@ use crate::pass::Pass;
 use crate::slot::up_to_date::matches_spec;
 
 /// Restarts the dependents of the service once per spec version, when that version starts to replace its tasks.
-pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &str) {
+pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     let version = Some(service.spec_version);
     if service.dependents_restarted_version == version || !is_replacing_tasks(pass, service) {
@@ -53,7 +55,7 @@ fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
         return false;
     }
 
-    pass.tasks_of_service(&service.id).any(|task| {
+    pass.tasks_of_service(service.id()).any(|task| {
         task.spec_version == service.spec_version
             && pass.creation_order(task) > status.started_index
             && task.desired_state() == TaskState::Running
@@ -71,11 +73,11 @@ fn find_dependents<'p>(pass: &'p Pass<'_>, root: &Service) -> Vec<&'p Service> {
         }
     }
 
-    let mut visited = BTreeSet::from([root.id.as_str()]);
+    let mut visited = BTreeSet::from([root.id()]);
     let mut queue = by_dependency.remove(root.spec_name()).unwrap_or_default();
     let mut dependents = Vec::new();
     while let Some(service) = queue.pop() {
-        if visited.insert(&service.id) {
+        if visited.insert(service.id()) {
             queue.extend(by_dependency.remove(service.spec_name()).unwrap_or_default());
             dependents.push(service);
         }
@@ -94,7 +96,7 @@ fn can_restart(service: &Service) -> bool {
 /// changed the service together with its dependency, a restart would be redundant.
 fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
     let mut assigned =
-        pass.tasks_of_service(&service.id).filter(|task| task.state() >= TaskState::Assigned);
+        pass.tasks_of_service(service.id()).filter(|task| task.state() >= TaskState::Assigned);
     if service.is_job() {
         assigned.any(|task| service.is_current_task(task))
     } else {
@@ -103,7 +105,7 @@ fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
 }
 
 /// Replaces the tasks like `service update --force`, but keeps the previous spec, which remains the target of a rollback.
-fn force_update(mut service: Service, dependency: &str, now: i64) -> Service {
+fn force_update(mut service: Service, dependency: &str, now: UnixTime) -> Service {
     let has_own_update =
         service.update_state() == UpdateState::Updating && !is_dependency_restart(&service);
 

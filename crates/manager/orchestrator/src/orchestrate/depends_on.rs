@@ -2,7 +2,7 @@
 //! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded (ADR 62).
 
 use swarm_api::service_spec::Mode;
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
 
 use crate::pass::Pass;
@@ -38,18 +38,18 @@ pub(crate) fn request_wakeup(pass: &Pass<'_>, service: &Service, wakeup: &mut Wa
 
 /// Returns the end of the bounded wait, which begins with the update or with the first task of the current spec. Both
 /// times are stored, so a new leader continues the wait.
-fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<i64> {
+fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<UnixTime> {
     if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
         return None;
     }
 
     let update_start = match &service.update_status {
-        Some(status) if service.is_updating() => status.started_at.as_ref().map(to_nanos),
+        Some(status) if service.is_updating() => status.started_at.as_ref().map(UnixTime::from),
         _ => None,
     };
-    let tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+    let tasks = pass.tasks_of_service(service.id()).filter(|t| has_current_spec(service, t));
     let start = tasks.map(|task| pass.created_at(task)).chain(update_start).min()?;
-    Some(start.saturating_add(nanos(defaults::DEPENDENCY_WAIT)))
+    Some(start + defaults::DEPENDENCY_WAIT)
 }
 
 fn dependencies(service: &Service) -> &[Dependency] {
@@ -68,7 +68,7 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     let Some(stored) = pass.view.by_name::<Service>(name) else {
         return Some(format!("waiting for service {name} to be created"));
     };
-    let service = pass.service(stored.id().as_str()).unwrap_or(stored);
+    let service = pass.service(stored.id()).unwrap_or(stored);
 
     if dependency.ordering_only && !is_expected_to_start(service) {
         return None;
@@ -85,7 +85,7 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
         return Some(format!("waiting for {name} to be updated"));
     }
 
-    let mut tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+    let mut tasks = pass.tasks_of_service(service.id()).filter(|t| has_current_spec(service, t));
     match dependency.condition() {
         DependencyCondition::ServiceStarted if tasks.any(has_started) => None,
         DependencyCondition::ServiceStarted => Some(format!("waiting for {name} to start")),
@@ -119,7 +119,7 @@ fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
         return false;
     }
 
-    pass.tasks_of_service(&service.id).any(|task| {
+    pass.tasks_of_service(service.id()).any(|task| {
         task.should_run() && !is_node_lost(pass, task) && !matches_spec(pass, service, task)
     })
 }

@@ -1,7 +1,7 @@
 //! Node draining. Slots move to other nodes at the service's update parallelism, and the replacement starts first if
 //! possible. Tasks that cannot run on another node are stopped.
 
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState, UpdateConfig, UpdateOrder};
 
 use crate::pass::Pass;
@@ -49,7 +49,7 @@ fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     };
 
     let moving =
-        tasks_by_slot(pass, &service.id).into_values().filter(|tasks| is_moving(tasks)).count();
+        tasks_by_slot(pass, service.id()).into_values().filter(|tasks| is_moving(tasks)).count();
     parallelism.saturating_sub(moving)
 }
 
@@ -79,7 +79,8 @@ pub(crate) fn drain_slot(
 
     // A task that is waiting out a restart delay serves nothing, so it can be stopped at once. The
     // delay continues on another node.
-    let start_at = last_draining.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now);
+    let start_at =
+        last_draining.start_after.as_ref().map(UnixTime::from).filter(|time| *time > pass.now);
     let is_delayed = start_at.is_some() && last_draining.state() < TaskState::Running;
     if is_delayed && can_move {
         shut_down(pass, &draining);
@@ -108,7 +109,7 @@ pub(crate) fn drain_slot(
 
 fn shut_down(pass: &mut Pass<'_>, tasks: &[&Task]) {
     for task in tasks {
-        pass.raise_desired_state(&task.id, TaskState::Shutdown);
+        pass.raise_desired_state(task.id(), TaskState::Shutdown);
     }
 }
 

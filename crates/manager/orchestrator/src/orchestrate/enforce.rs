@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Service, Task, TaskState, TerminationReason};
 use swarm_scheduler::NodeResources;
 
@@ -17,8 +18,8 @@ const REASON: &str = "assigned node no longer meets constraints";
 /// Rejects the node's ineligible tasks and adds their service IDs to `services`.
 pub(crate) fn evict_ineligible_tasks(
     pass: &mut Pass<'_>,
-    node_id: &str,
-    services: &mut BTreeSet<String>,
+    node_id: &Id<Node>,
+    services: &mut BTreeSet<IdBuf<Service>>,
 ) {
     let Some(node) = pass.node(node_id) else { return };
     if !node.is_available() {
@@ -28,7 +29,7 @@ pub(crate) fn evict_ineligible_tasks(
     // Tasks that the node has not admitted yet do not use its resources.
     let live = pass.tasks_of_node(node_id).filter(|t| t.occupies_node() && t.should_run());
     let mut live: Vec<&Task> = live.collect();
-    live.sort_by_key(|t| (pass.creation_order(t), &t.id));
+    live.sort_by_key(|t| (pass.creation_order(t), t.id()));
 
     // Older tasks have priority for resources.
     let mut available =
@@ -45,7 +46,7 @@ pub(crate) fn evict_ineligible_tasks(
 
         let has_data = !task.volumes.is_empty() && task.state() == TaskState::Running;
         let must_move_volumes = has_data && violates_constraints;
-        evicted.push((task.id.clone(), task.service_id.clone(), must_move_volumes));
+        evicted.push((task.id().to_owned(), task.service_id().to_owned(), must_move_volumes));
     }
 
     for (task_id, service_id, must_move_volumes) in evicted {
@@ -69,7 +70,7 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
         return false;
     }
 
-    pass.tasks_of_service(&task.service_id).any(|other| {
+    pass.tasks_of_service(task.service_id()).any(|other| {
         other.id != task.id
             && other.node_id == task.node_id
             && other.occupies_node()
@@ -80,7 +81,7 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
 /// Returns whether the node satisfies the task's placement constraints. An outdated task is checked against its own spec
 /// instead of the service's, so that a constraint change moves tasks through a rolling update.
 fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
-    let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
+    let service = pass.service(task.service_id()).filter(|s| matches_spec(pass, s, task));
     let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
     spec.is_none_or(|spec| meets_constraints(node, spec))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::IdBuf;
 use swarm_api::{Node, NodeAvailability, Service, TaskSpec, TaskState};
 
 use crate::pass::Pass;
@@ -13,23 +14,23 @@ use crate::slot::{Slot, tasks_by_slot};
 /// Creates missing tasks and stops tasks on nodes that are no longer eligible.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let eligible = eligible_nodes(pass, service);
-    let by_slot = tasks_by_slot(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, service.id());
 
     let mut to_stop = Vec::new();
     for (slot, tasks) in &by_slot {
-        let desired = match pass.node(&slot.node_id) {
+        let desired = match slot.node(pass) {
             // Leave the task unchanged: it may still be running when the node reconnects.
             Some(node) if node.is_down() => continue,
-            Some(_) if eligible.contains_key(&slot.node_id) => continue,
+            Some(node) if eligible.contains_key(node.id()) => continue,
             Some(_) => TaskState::Shutdown,
             None => TaskState::Remove,
         };
-        to_stop.extend(tasks.iter().map(|t| (t.id.clone(), desired)));
+        to_stop.extend(tasks.iter().map(|t| (t.id().to_owned(), desired)));
     }
 
     let mut to_create = Vec::new();
     for (node_id, &is_available) in &eligible {
-        let slot = Slot { node_id: node_id.clone(), ..Slot::default() };
+        let slot = Slot { node_id: Some(node_id.clone()), ..Slot::default() };
         let is_vacant = by_slot.get(&slot).is_none_or(|tasks| !is_occupied(tasks));
         if is_available && is_vacant {
             to_create.push(with_must_wait(pass, &by_slot, slot));
@@ -45,13 +46,13 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
 }
 
 /// Returns the nodes eligible for a global service, and whether each currently accepts new tasks.
-pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<String, bool> {
+pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<IdBuf<Node>, bool> {
     let Some(spec) = service.task_spec() else { return BTreeMap::new() };
     pass.all_nodes()
         .filter(|node| {
             meets_constraints(node, spec) && node.availability() != NodeAvailability::Drain
         })
-        .map(|node| (node.id.clone(), node.is_available()))
+        .map(|node| (node.id().to_owned(), node.is_available()))
         .collect()
 }
 

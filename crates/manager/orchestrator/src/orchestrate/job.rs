@@ -2,8 +2,9 @@
 //! due runs, fills their slots and records their completion. Failed tasks are handled by the restart step.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Concurrency, JobRun, JobStatus, ReplicatedJobMode, RunState, Service, Task, TaskState,
     service_spec,
@@ -19,8 +20,8 @@ use crate::slot::node_condition::{NodeCondition, may_be_running, stop_timeout};
 use crate::slot::restart_policy::is_occupied;
 use crate::slot::{Slot, tasks_by_slot};
 
-/// Delay in nanoseconds after which a scheduled run is reported as late.
-const LATE_THRESHOLD_NANOS: i64 = 60 * 1_000_000_000;
+/// Delay after which a scheduled run is reported as late.
+const LATE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Advances the job's runs.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
@@ -49,19 +50,19 @@ fn may_create_tasks(service: &Service, run: &JobRun) -> bool {
 }
 
 /// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
-fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
+fn start_due_run(now: UnixTime, service: &mut Service, wakeup: &mut WakeupTime) {
     let Some(schedule) = service.schedule().cloned() else { return };
     // The control API rejects invalid schedules.
     let Ok(cron) = CronSchedule::parse(&schedule) else { return };
 
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
-    let due = status.next_run_at.as_ref().map(to_nanos);
+    let due = status.next_run_at.as_ref().map(UnixTime::from);
     if let Some(time) = due.filter(|time| *time > now) {
         return wakeup.request_at(time);
     }
 
     let next = cron.next_after(now);
-    status.next_run_at = next.map(from_nanos);
+    status.next_run_at = next.map(Into::into);
     if let Some(time) = next {
         wakeup.request_at(time);
     }
@@ -76,10 +77,10 @@ fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
     }
 }
 
-fn late_message(cron: &CronSchedule, due: i64, now: i64, count: u64) -> String {
+fn late_message(cron: &CronSchedule, due: UnixTime, now: UnixTime, count: u64) -> String {
     let since = cron.format_time(due);
     match count {
-        0 | 1 if now - due < LATE_THRESHOLD_NANOS => String::new(),
+        0 | 1 if now.saturating_duration_since(due) < LATE_THRESHOLD => String::new(),
         0 | 1 => format!("was due at {since}, when there was no leader"),
         _ => format!("was due {count} times since {since}, when there was no leader; running once"),
     }
@@ -95,8 +96,9 @@ fn stop_obsolete_runs(
 ) -> bool {
     let mut to_stop = Vec::new();
     let mut stopped_by = None;
-    let started_at = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
-    for task in pass.tasks_of_service(&service.id) {
+    let started_at =
+        runs.last().and_then(|run| run.started_at.as_ref()).map_or(UnixTime::EPOCH, UnixTime::from);
+    for task in pass.tasks_of_service(service.id()) {
         let run = runs.iter().find(|run| run.iteration == task.job_iteration);
         let desired = match run.map(JobRun::state) {
             None => TaskState::Remove,
@@ -104,9 +106,9 @@ fn stop_obsolete_runs(
             Some(_) => continue,
         };
         if may_be_running(pass, task) {
-            stopped_by = stopped_by.max(Some(started_at.saturating_add(stop_timeout(task))));
+            stopped_by = stopped_by.max(Some(started_at + stop_timeout(task)));
         }
-        to_stop.push((task.id.clone(), desired));
+        to_stop.push((task.id().to_owned(), desired));
     }
 
     for (id, desired) in to_stop {
@@ -138,7 +140,7 @@ struct RunProgress {
 impl RunProgress {
     fn new(pass: &Pass<'_>, service: &Service, run: &JobRun) -> RunProgress {
         let mut progress = RunProgress::default();
-        for (slot, tasks) in tasks_by_slot(pass, &service.id) {
+        for (slot, tasks) in tasks_by_slot(pass, service.id()) {
             if slot.job_iteration != run.iteration || !is_occupied(&tasks) {
                 continue;
             }
@@ -165,7 +167,7 @@ fn is_working(pass: &Pass<'_>, task: &Task) -> bool {
 fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
     let name = task.slot_name();
     if !task.is_terminal() {
-        let host = pass.node(&task.node_id).map_or(task.node_id.as_str(), |n| n.hostname());
+        let host = pass.node_of(task).map_or(task.node_id.as_str(), |n| n.hostname());
         return format!("{name}: node {host} went down before the task finished");
     }
     let status = task.status.clone().unwrap_or_default();
@@ -184,12 +186,16 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
         _ => eligible_nodes(pass, service)
             .into_iter()
             .filter(|(_, is_available)| *is_available)
-            .map(|(node_id, _)| Slot { job_iteration: run.iteration, node_id, ..Slot::default() })
+            .map(|(node_id, _)| Slot {
+                job_iteration: run.iteration,
+                node_id: Some(node_id),
+                ..Slot::default()
+            })
             .filter(|slot| !progress.occupied.contains(slot))
             .collect(),
     };
 
-    let by_slot = tasks_by_slot(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, service.id());
     let to_create: Vec<(Slot, bool)> =
         vacant.into_iter().map(|slot| with_must_wait(pass, &by_slot, slot)).collect();
     for (slot, must_wait) in &to_create {

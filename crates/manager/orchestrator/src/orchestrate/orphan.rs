@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{nanos, to_nanos};
-use swarm_api::{Node, TaskState};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+use swarm_api::{Node, Service, TaskState};
 
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -13,12 +14,12 @@ use crate::pass::wake::WakeupTime;
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.
-pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wakeup: &mut WakeupTime) {
+pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, wakeup: &mut WakeupTime) {
     let mut orphaned = Vec::new();
     for task in pass.tasks_of_service(service_id).filter(|t| t.occupies_node()) {
-        match pass.node(&task.node_id).and_then(orphan_deadline) {
+        match pass.node_of(task).and_then(orphan_deadline) {
             Some(time) if time > pass.now => wakeup.request_at(time),
-            Some(_) => orphaned.push(task.id.clone()),
+            Some(_) => orphaned.push(task.id().to_owned()),
             None => {}
         }
     }
@@ -29,11 +30,11 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wakeup: &mut W
 }
 
 /// Returns the time at which the node's tasks are orphaned, or `None` if the node is not down.
-fn orphan_deadline(node: &Node) -> Option<i64> {
+fn orphan_deadline(node: &Node) -> Option<UnixTime> {
     if !node.is_down() {
         return None;
     }
 
     let since = node.status.as_ref()?.since.as_ref()?;
-    Some(to_nanos(since).saturating_add(nanos(ORPHAN_TIMEOUT)))
+    Some(UnixTime::from(since) + ORPHAN_TIMEOUT)
 }

@@ -1,5 +1,6 @@
 //! Task reaper. Deletes task history beyond the retention limit, and stopped tasks that are marked for removal.
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
 
 use crate::pass::Pass;
@@ -11,11 +12,11 @@ const MAX_HISTORY: usize = 100;
 const UPDATE_EXTRA_HISTORY: usize = 16;
 
 /// Shuts down tasks that were stopped before being assigned to a node.
-pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
-    let ids: Vec<String> = pass
+pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &Id<Service>) {
+    let ids: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service_id)
         .filter(|task| !task.should_run() && task.state() < TaskState::Assigned)
-        .map(|task| task.id.clone())
+        .map(|task| task.id().to_owned())
         .collect();
     for id in ids {
         pass.set_observed_state(
@@ -27,11 +28,11 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
 }
 
 /// Deletes the service's removed tasks and excess history. `service` is `None` if the service was deleted.
-pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
-    let mut to_delete: Vec<String> = pass
+pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, service: Option<&Service>) {
+    let mut to_delete: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service_id)
         .filter(|task| task.desired_state() >= TaskState::Remove && task.is_terminal())
-        .map(|task| task.id.clone())
+        .map(|task| task.id().to_owned())
         .collect();
 
     if let Some(service) = service {
@@ -41,7 +42,7 @@ pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &str, service: Option<
             let retained: Vec<&Task> = retained.copied().collect();
             let excess = retained.len().saturating_sub(limit);
             let terminated = retained.into_iter().filter(|t| t.is_terminal() && !t.should_run());
-            to_delete.extend(terminated.take(excess).map(|t| t.id.clone()));
+            to_delete.extend(terminated.take(excess).map(|t| t.id().to_owned()));
         }
     }
 

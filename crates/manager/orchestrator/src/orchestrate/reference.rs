@@ -13,7 +13,7 @@ pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String
     }
 
     let task = spec.task.as_ref()?;
-    let networks = task.networks.iter().map(|n| n.target.as_str());
+    let networks = task.networks.iter().map(|n| n.network_id());
     let mut networks = networks.filter(|id| !name::is_predefined_network(id));
     if let Some(id) = networks.find(|id| pass.network(id).is_none()) {
         return Some(format!("network {id} no longer exists"));
@@ -22,12 +22,12 @@ pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String
     let container = task.container.as_ref()?;
     let view = pass.view;
     if let Some(secret) =
-        container.secrets.iter().find(|s| view.get::<Secret>(&s.secret_id).is_none())
+        container.secrets.iter().find(|s| view.get::<Secret>(s.secret_id()).is_none())
     {
         return Some(format!("secret {} no longer exists", secret.secret_name));
     }
 
-    let config = container.configs.iter().find(|c| view.get::<Config>(&c.config_id).is_none())?;
+    let config = container.configs.iter().find(|c| view.get::<Config>(c.config_id()).is_none())?;
     Some(format!("config {} no longer exists", config.config_name))
 }
 

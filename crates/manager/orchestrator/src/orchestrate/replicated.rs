@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Service, Task, TaskState};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Node, Service, Task, TaskState};
 
 use crate::pass::Pass;
 use crate::slot::new_task::{create_task, with_must_wait};
@@ -13,7 +14,7 @@ use crate::volume::adopt::keep_order;
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
 pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let target = usize::try_from(replicas(service)).unwrap_or(usize::MAX);
-    let by_slot = tasks_by_slot(pass, &service.id);
+    let by_slot = tasks_by_slot(pass, service.id());
     let occupied: BTreeMap<&Slot, &Vec<&Task>> =
         by_slot.iter().filter(|(slot, tasks)| !slot.canary && is_occupied(tasks)).collect();
 
@@ -48,13 +49,13 @@ fn surplus_task_ids(
     service: &Service,
     occupied: &BTreeMap<&Slot, &Vec<&Task>>,
     target: usize,
-) -> Vec<String> {
+) -> Vec<IdBuf<Task>> {
     let mut slots = Vec::new();
     for (slot, tasks) in occupied {
         let live = tasks.iter().rfind(|task| task.should_run());
         slots.push(RankedSlot {
             number: slot.number,
-            node_id: live.map_or("", |task| task.node_id.as_str()),
+            node_id: live.and_then(|task| task.node_id()),
             is_running: live.is_some_and(|task| task.state() == TaskState::Running),
             rank_on_node: usize::MAX,
             tasks,
@@ -63,9 +64,10 @@ fn surplus_task_ids(
 
     // Number the slots of each node, starting with the one that is most worth keeping.
     slots.sort_by_key(|slot| (!slot.is_running, slot.number));
-    let mut slots_per_node: BTreeMap<&str, usize> = BTreeMap::new();
-    for slot in slots.iter_mut().filter(|slot| !slot.node_id.is_empty()) {
-        let count = slots_per_node.entry(slot.node_id).or_default();
+    let mut slots_per_node: BTreeMap<&Id<Node>, usize> = BTreeMap::new();
+    for slot in &mut slots {
+        let Some(node_id) = slot.node_id else { continue };
+        let count = slots_per_node.entry(node_id).or_default();
         *count += 1;
         slot.rank_on_node = *count;
     }
@@ -75,14 +77,14 @@ fn surplus_task_ids(
     slots.sort_by_cached_key(|slot| {
         (keep_order(pass, service, slot.number, slot.node_id), slot.rank_on_node)
     });
-    slots[target..].iter().flat_map(|slot| slot.tasks).map(|task| task.id.clone()).collect()
+    slots[target..].iter().flat_map(|slot| slot.tasks).map(|task| task.id().to_owned()).collect()
 }
 
 /// An occupied slot, with the properties that decide whether it survives scaling down.
 struct RankedSlot<'a> {
     number: u64,
-    /// Empty if the slot has no assigned task.
-    node_id: &'a str,
+    /// `None` if the slot has no assigned task.
+    node_id: Option<&'a Id<Node>>,
     is_running: bool,
     /// Position among the slots on the same node, from 1. Unassigned slots come last.
     rank_on_node: usize,

@@ -1,7 +1,7 @@
 //! Restart supervisor. Replaces tasks that terminated or are on a down or draining node, according to their restart
 //! policy. Also starts replacements once their delay has elapsed and the old task has stopped.
 
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState};
 
 use super::clock_skew;
@@ -21,9 +21,9 @@ use crate::slot::{exited_unexpectedly, is_stop_first, target_state, tasks_by_slo
 
 /// Shuts down tasks that terminated or lost their node, and creates their replacements.
 pub(crate) fn restart_tasks(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
-    clock_skew::correct_timestamps(pass, &service.id);
+    clock_skew::correct_timestamps(pass, service.id());
 
-    let by_slot: Vec<Vec<Task>> = tasks_by_slot(pass, &service.id)
+    let by_slot: Vec<Vec<Task>> = tasks_by_slot(pass, service.id())
         .into_values()
         .filter(|tasks| tasks.iter().any(|t| needs_attention(pass, t)))
         .map(|tasks| tasks.into_iter().cloned().collect())
@@ -61,7 +61,7 @@ fn restart_slot(
     for task in tasks.iter().filter(|t| !t.is_terminal()) {
         if NodeCondition::for_task(pass, task) == NodeCondition::Removed {
             pass.set_observed_state(
-                &task.id,
+                task.id(),
                 TaskState::Orphaned,
                 "node was removed from the swarm",
             );
@@ -81,7 +81,7 @@ fn restart_slot(
     }
 
     for task in &terminated {
-        pass.raise_desired_state(&task.id, TaskState::Shutdown);
+        pass.raise_desired_state(task.id(), TaskState::Shutdown);
     }
     if !live.is_empty() {
         return drain::drain_slot(pass, service, tasks, &live, budget, wakeup);
@@ -96,7 +96,7 @@ fn restart_slot(
     }
 
     // A singleton on an unreachable node may keep running until its lease expires.
-    let mut start_after = pass.now.saturating_add(restart_delay(pass, last));
+    let mut start_after = pass.now + restart_delay(pass, last);
     if let Some(expiry) = lease_expiry(pass, last) {
         start_after = start_after.max(expiry);
     }
@@ -115,8 +115,8 @@ fn is_lost(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns the task's planned start time if the task failed before that time, while being prepared (for example, on an
 /// image pull). The replacement is deferred until then to avoid a tight restart loop.
-fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> Option<i64> {
-    let due = task.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now)?;
+fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> Option<UnixTime> {
+    let due = task.start_after.as_ref().map(UnixTime::from).filter(|time| *time > pass.now)?;
     let would_spin = exited_unexpectedly(task)
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && should_restart(task, slot_tasks);
@@ -128,7 +128,7 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> O
 /// updates.
 pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
-    for tasks in tasks_by_slot(pass, &service.id).values() {
+    for tasks in tasks_by_slot(pass, service.id()).values() {
         let mut live: Vec<&Task> = tasks.iter().copied().filter(|task| is_live(task)).collect();
         if live.len() < 2 {
             continue;
@@ -147,7 +147,7 @@ pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
 
         for mut group in [targets, replaced] {
             group.pop();
-            surplus.extend(group.into_iter().map(|task| task.id.clone()));
+            surplus.extend(group.into_iter().map(|task| task.id().to_owned()));
         }
     }
 
@@ -169,7 +169,7 @@ pub(crate) fn start_prepared_tasks(
 ) {
     let mut to_start = Vec::new();
     let mut start_first_capacity = None;
-    for tasks in tasks_by_slot(pass, &service.id).values() {
+    for tasks in tasks_by_slot(pass, service.id()).values() {
         for (index, task) in tasks.iter().enumerate() {
             if task.desired_state() != TaskState::Ready || !is_live(task) {
                 continue;
@@ -185,7 +185,7 @@ pub(crate) fn start_prepared_tasks(
 
             // A start-first task overlaps with its predecessor anyway. Any other task waits for
             // the tasks that are still stopping in its slot.
-            let mut start_at = task.start_after.as_ref().map(to_nanos);
+            let mut start_at = task.start_after.as_ref().map(UnixTime::from);
             if !has_predecessor {
                 start_at = start_at.max(last_stop_deadline(pass, tasks));
             }
@@ -206,7 +206,7 @@ pub(crate) fn start_prepared_tasks(
                 *remaining -= 1;
             }
 
-            to_start.push(task.id.clone());
+            to_start.push(task.id().to_owned());
         }
     }
 
@@ -216,7 +216,7 @@ pub(crate) fn start_prepared_tasks(
 }
 
 /// Returns the time at which the wait for the slot's stopping tasks ends, if there are any.
-fn last_stop_deadline(pass: &Pass<'_>, tasks: &[&Task]) -> Option<i64> {
+fn last_stop_deadline(pass: &Pass<'_>, tasks: &[&Task]) -> Option<UnixTime> {
     let stopping = tasks.iter().filter(|task| !task.should_run() && may_be_running(pass, task));
     stopping.map(|task| stop_deadline(pass, task)).max()
 }

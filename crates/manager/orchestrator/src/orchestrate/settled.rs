@@ -25,7 +25,7 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     }
 
     let mut slots = Vec::new();
-    for task in pass.tasks_of_service(&service.id) {
+    for task in pass.tasks_of_service(service.id()) {
         if !is_stable(pass, service, task) {
             return false;
         }

@@ -11,8 +11,9 @@ mod status;
 
 use std::time::Duration;
 
+use swarm_api::id::IdBuf;
 use swarm_api::port::conflicts_on_host;
-use swarm_api::time::{nanos, to_nanos, to_std_or};
+use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState, defaults};
 
 use self::slot::{SlotUpdate, slot_updates};
@@ -36,8 +37,8 @@ enum SlotPhase {
     Pending,
     /// In progress until the new task changes state.
     InProgress,
-    /// The slot counts as in progress until the update delay ends at the given time, in nanoseconds since the epoch.
-    DelayedUntil(i64),
+    /// The slot counts as in progress until the update delay ends at the given time.
+    DelayedUntil(UnixTime),
 }
 
 impl SlotPhase {
@@ -50,17 +51,17 @@ impl SlotPhase {
 struct RollingUpdate<'s> {
     service: &'s Service,
     config: UpdateConfig,
-    started_at: i64,
+    started_at: UnixTime,
     rolling_back: bool,
 }
 
 /// Sets the current spec version on tasks that already match the current spec, so that they are reported as up to date.
 pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
-    let adopted: Vec<String> = pass
-        .tasks_of_service(&service.id)
+    let adopted: Vec<IdBuf<Task>> = pass
+        .tasks_of_service(service.id())
         .filter(|t| t.should_run() && t.spec_version != service.spec_version)
         .filter(|t| matches_spec(pass, service, t))
-        .map(|t| t.id.clone())
+        .map(|t| t.id().to_owned())
         .collect();
 
     for id in adopted {
@@ -86,14 +87,14 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
         }
     }
 
-    let Some(service) = pass.service(&service.id).cloned() else { return };
+    let Some(service) = pass.service(service.id()).cloned() else { return };
     let wait_reason = depends_on::wait_reason(pass, &service);
     set_progress_message(pass, &service, wait_reason.as_deref());
     if wait_reason.is_some() {
         return;
     }
 
-    let Some(service) = pass.service(&service.id).cloned() else { return };
+    let Some(service) = pass.service(service.id()).cloned() else { return };
     let update = RollingUpdate::new(&service, pass.now);
     if let Some(last_serving) = update.advance(pass, wakeup) {
         let reason = format!(
@@ -106,7 +107,7 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
 
 fn has_outdated_slots(pass: &Pass<'_>, service: &Service) -> bool {
     // Usually all tasks are up to date, and grouping them by slot can be skipped.
-    if pass.tasks_of_service(&service.id).all(|task| matches_spec(pass, service, task)) {
+    if pass.tasks_of_service(service.id()).all(|task| matches_spec(pass, service, task)) {
         return false;
     }
 
@@ -133,13 +134,13 @@ pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize 
 }
 
 impl<'s> RollingUpdate<'s> {
-    fn new(service: &'s Service, now: i64) -> RollingUpdate<'s> {
+    fn new(service: &'s Service, now: UnixTime) -> RollingUpdate<'s> {
         let status = service.update_status.as_ref();
         let rolling_back = status.is_some_and(|s| s.state() == UpdateState::RollbackStarted);
         let parallelism = defaults::UPDATE_PARALLELISM;
         let config = service.update_config().copied();
         let config = config.unwrap_or(UpdateConfig { parallelism, ..Default::default() });
-        let started_at = status.and_then(|s| s.started_at.as_ref()).map_or(now, to_nanos);
+        let started_at = status.and_then(|s| s.started_at.as_ref()).map_or(now, UnixTime::from);
         RollingUpdate { service, config, started_at, rolling_back }
     }
 
@@ -231,7 +232,7 @@ impl<'s> RollingUpdate<'s> {
             }
 
             for task in &slot.old_tasks {
-                pass.raise_desired_state(&task.id, TaskState::Shutdown);
+                pass.raise_desired_state(task.id(), TaskState::Shutdown);
             }
         }
 
@@ -288,7 +289,7 @@ impl<'s> RollingUpdate<'s> {
         };
 
         let delay = to_std_or(self.config.delay.as_ref(), Duration::ZERO);
-        let until = delay_starts_at.saturating_add(nanos(delay));
+        let until = delay_starts_at + delay;
         if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
     }
 
@@ -305,6 +306,6 @@ impl<'s> RollingUpdate<'s> {
 }
 
 /// Returns the time at which the task entered the running state.
-fn running_since(task: &Task) -> i64 {
-    task.running_since.as_ref().map_or_else(|| status_time(task), to_nanos)
+fn running_since(task: &Task) -> UnixTime {
+    task.running_since.as_ref().map_or_else(|| status_time(task), UnixTime::from)
 }

@@ -5,11 +5,12 @@ use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use swarm_api::{Node, Service, Task};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Network, Node, Service, Task};
 
 /// Used addresses by network ID.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct AddressIndex(BTreeMap<String, Arc<AddressRefs>>);
+pub(crate) struct AddressIndex(BTreeMap<IdBuf<Network>, Arc<AddressRefs>>);
 
 /// Reference counts of one network's addresses.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,7 +24,7 @@ pub(crate) struct AddressRefs {
 }
 
 /// Network ID, address, and whether the address is in active use.
-type AddressUse<'a> = (&'a str, &'a str, bool);
+type AddressUse<'a> = (&'a Id<Network>, &'a str, bool);
 
 /// An object that holds network addresses.
 pub(crate) trait AddressOwner {
@@ -34,25 +35,23 @@ impl AddressOwner for Task {
     /// Includes the service's virtual IPs, which remain reserved until the task stops even if the service is removed.
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let live = !self.is_terminal();
-        let attached = self.networks.iter().map(|a| (&a.network_id, &a.address));
+        let attached = self.networks.iter().map(|a| (a.network_id(), &a.address));
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
         let configs = self.spec.iter().flat_map(|spec| &spec.networks);
         let ipv6 = configs.filter(|c| !c.ipv6_address.is_empty() && self.occupies_node());
 
         let all = attached
-            .chain(vips.map(|vip| (&vip.network_id, &vip.address)))
-            .chain(ipv6.map(|config| (&config.target, &config.ipv6_address)));
-        all.map(move |(network, address)| (network.as_str(), address.as_str(), live))
+            .chain(vips.map(|vip| (vip.network_id(), &vip.address)))
+            .chain(ipv6.map(|config| (config.network_id(), &config.ipv6_address)));
+        all.map(move |(network, address)| (network, address.as_str(), live))
     }
 }
 
 impl AddressOwner for Node {
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
-        let attached = self.attachments.iter().map(|a| (&a.network_id, &a.address));
-        let containers = self.container_attachments.iter().map(|a| (&a.network_id, &a.address));
-        attached
-            .chain(containers)
-            .map(|(network, address)| (network.as_str(), address.as_str(), true))
+        let attached = self.attachments.iter().map(|a| (a.network_id(), &a.address));
+        let containers = self.container_attachments.iter().map(|a| (a.network_id(), &a.address));
+        attached.chain(containers).map(|(network, address)| (network, address.as_str(), true))
     }
 }
 
@@ -61,10 +60,10 @@ impl AddressOwner for Service {
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
         let configs = self.networks().iter().filter(|config| config.has_static_address());
-        let reserved =
-            configs.flat_map(|c| [(&c.target, &c.ipv4_address), (&c.target, &c.ipv6_address)]);
-        let all = vips.map(|vip| (&vip.network_id, &vip.address)).chain(reserved);
-        all.map(|(network, address)| (network.as_str(), address.as_str(), true))
+        let reserved = configs
+            .flat_map(|c| [(c.network_id(), &c.ipv4_address), (c.network_id(), &c.ipv6_address)]);
+        let all = vips.map(|vip| (vip.network_id(), &vip.address)).chain(reserved);
+        all.map(|(network, address)| (network, address.as_str(), true))
     }
 }
 
@@ -96,7 +95,7 @@ impl AddressIndex {
         }
     }
 
-    pub(crate) fn get(&self, network_id: &str) -> Arc<AddressRefs> {
+    pub(crate) fn get(&self, network_id: &Id<Network>) -> Arc<AddressRefs> {
         self.0.get(network_id).cloned().unwrap_or_default()
     }
 }

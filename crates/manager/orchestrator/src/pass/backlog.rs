@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Service, Task};
 use swarm_raft_store::View;
 
@@ -15,8 +16,8 @@ const TASKS_PER_BATCH: usize = 20_000;
 /// Service and node IDs to reconcile, consumed from the back.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    services: Vec<String>,
-    nodes: Vec<String>,
+    services: Vec<IdBuf<Service>>,
+    nodes: Vec<IdBuf<Node>>,
     /// Number of remaining batches.
     remaining_batches: usize,
 }
@@ -31,7 +32,7 @@ impl Backlog {
     pub(crate) fn defer_full_scope(&mut self, scope: &mut Scope, view: &View) {
         if scope.full || scope.allocate_networks {
             // Any node may need to gain or release an address.
-            let nodes = view.all::<Node>().map(|n| n.id.as_str());
+            let nodes = view.all::<Node>().map(|n| n.id());
             self.nodes = requeue(nodes.collect(), &self.nodes);
             self.remaining_batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
         }
@@ -48,12 +49,12 @@ impl Backlog {
 
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {
-            scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id.clone()));
+            scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id().to_owned()));
             scope.nodes_to_enforce.insert(node_id);
         }
 
         let global = view.all::<Service>().filter(|service| service.is_global());
-        scope.services.extend(global.map(|service| service.id.clone()));
+        scope.services.extend(global.map(|service| service.id().to_owned()));
     }
 
     /// Moves the next batch into `scope`.
@@ -69,26 +70,26 @@ impl Backlog {
 }
 
 /// Removes one of `batches` equal shares from the back of `queue`, rounding up.
-fn take_share(queue: &mut Vec<String>, batches: usize) -> Vec<String> {
+fn take_share<T>(queue: &mut Vec<T>, batches: usize) -> Vec<T> {
     let share = queue.len().div_ceil(batches);
     queue.split_off(queue.len() - share)
 }
 
 /// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This prevents starvation when
 /// nodes change continuously.
-fn requeue(all: Vec<&str>, pending: &[String]) -> Vec<String> {
-    let pending: BTreeSet<&str> = pending.iter().map(String::as_str).collect();
-    let (carried_over, remaining): (Vec<&str>, Vec<&str>) =
+fn requeue<T>(all: Vec<&Id<T>>, pending: &[IdBuf<T>]) -> Vec<IdBuf<T>> {
+    let pending: BTreeSet<&Id<T>> = pending.iter().map(|id| &**id).collect();
+    let (carried_over, remaining): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|id| pending.contains(*id));
-    carried_over.into_iter().chain(remaining).rev().map(str::to_owned).collect()
+    carried_over.into_iter().chain(remaining).rev().map(Id::to_owned).collect()
 }
 
 /// Returns all service IDs, including deleted services that still have tasks, in priority order so that higher-priority
 /// services get scarce resources first.
-fn service_ids(view: &View) -> Vec<&str> {
-    let mut service_ids: BTreeSet<&str> = view.all::<Service>().map(|s| s.id.as_str()).collect();
-    service_ids.extend(view.first_task_per_service().map(|t| t.service_id.as_str()));
-    let mut service_ids: Vec<&str> = service_ids.into_iter().collect();
+fn service_ids(view: &View) -> Vec<&Id<Service>> {
+    let mut service_ids: BTreeSet<&Id<Service>> = view.all::<Service>().map(|s| s.id()).collect();
+    service_ids.extend(view.first_task_per_service().map(|t| t.service_id()));
+    let mut service_ids: Vec<&Id<Service>> = service_ids.into_iter().collect();
     service_ids.sort_by_key(|id| Reverse(view.get::<Service>(id).map(Service::priority)));
     service_ids
 }
@@ -104,11 +105,11 @@ mod tests {
         world.create_service("web", 1, |_| {});
         world.create_service("idle", 0, |_| {});
         world.run_pass();
-        let changed_nodes = BTreeSet::from(["a".to_owned()]);
+        let changed_nodes = BTreeSet::from([IdBuf::new("a")]);
         let mut scope = Scope { full: true, changed_nodes, ..Scope::default() };
         let mut backlog = Backlog::default();
         backlog.defer_full_scope(&mut scope, &world.store.view());
-        assert_eq!(scope.services, BTreeSet::from(["web".to_owned()]));
+        assert_eq!(scope.services, BTreeSet::from([IdBuf::new("web")]));
         backlog.take_batch(&mut scope);
         assert_eq!(scope.services.len(), 2);
         assert!(backlog.is_empty());
@@ -116,9 +117,10 @@ mod tests {
 
     #[test]
     fn requeue_prioritizes_pending_entries() {
-        let pending = ["c".to_owned(), "b".to_owned()];
+        let pending = ["c", "b"].map(IdBuf::new);
         // The queue is consumed from the back.
-        assert_eq!(requeue(vec!["a", "b", "c", "d"], &pending), ["d", "a", "c", "b"]);
-        assert_eq!(requeue(vec!["a", "b"], &[]), ["b", "a"]);
+        let [a, b, c, d] = ["a", "b", "c", "d"].map(Id::<Node>::new);
+        assert_eq!(requeue(vec![a, b, c, d], &pending), [d, a, c, b]);
+        assert_eq!(requeue(vec![a, b], &[]), [b, a]);
     }
 }

@@ -4,6 +4,7 @@
 use std::cell::{Ref, RefCell};
 
 use rustc_hash::FxHashMap;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, NodeAvailability, Service, Task, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::ClusterView;
@@ -42,7 +43,7 @@ pub(crate) struct PassCache {
     scheduler_view: RefCell<ClusterView>,
     addresses: AddressIndex,
     volumes: VolumeIndex,
-    node_conditions: FxHashMap<String, NodeCondition>,
+    node_conditions: FxHashMap<IdBuf<Node>, NodeCondition>,
 }
 
 impl PassCache {
@@ -68,18 +69,19 @@ impl PassCache {
             match (old, new) {
                 (_, Some(node)) => {
                     cluster.put_node(node.clone());
-                    self.node_conditions.insert(node.id.clone(), NodeCondition::for_node(node));
+                    self.node_conditions
+                        .insert(node.id().to_owned(), NodeCondition::for_node(node));
                 }
                 (Some(removed), None) => {
-                    cluster.remove_node(&removed.id);
-                    self.node_conditions.remove(&removed.id);
+                    cluster.remove_node(removed.id());
+                    self.node_conditions.remove(removed.id());
                 }
                 (None, None) => {}
             }
 
             // The scheduler view has ignored the tasks of a node that it did not know.
             if let (None, Some(node)) = (old, new) {
-                for task in view.tasks_by_node(&node.id) {
+                for task in view.tasks_by_node(node.id()) {
                     cluster.put_task(task);
                 }
             }
@@ -115,7 +117,7 @@ impl PassCache {
     }
 
     /// Returns the condition of a node, which a pass never changes.
-    pub(crate) fn node_condition(&self, node_id: &str) -> NodeCondition {
+    pub(crate) fn node_condition(&self, node_id: &Id<Node>) -> NodeCondition {
         self.node_conditions.get(node_id).copied().unwrap_or(NodeCondition::Removed)
     }
 

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{Network, Node, Service, Task, Volume};
 use swarm_raft_store::{StoreError, Transaction, View};
 
@@ -22,7 +24,7 @@ pub struct Plan {
     /// Volumes to create or update. The volumes of one operation form a group, which is written atomically.
     pub volume_groups: Vec<Vec<Volume>>,
     /// IDs of volumes to delete.
-    pub removed_volume_ids: Vec<String>,
+    pub removed_volume_ids: Vec<IdBuf<Volume>>,
     /// Tasks to create.
     pub created_tasks: Vec<Task>,
     /// Tasks to update.
@@ -30,21 +32,21 @@ pub struct Plan {
     /// Tasks to update that are shut down because of a volume.
     pub stopped_tasks: Vec<Task>,
     /// IDs of tasks to delete.
-    pub removed_task_ids: Vec<String>,
+    pub removed_task_ids: Vec<IdBuf<Task>>,
     /// IDs of networks to delete.
-    pub released_networks: Vec<String>,
-    /// Next wake-up time of each reconciled service, in nanoseconds since the epoch.
-    pub wakeup_times: BTreeMap<String, Option<i64>>,
-    /// Next wake-up time of each reconciled volume, in nanoseconds since the epoch.
-    pub volume_wakeup_times: BTreeMap<String, Option<i64>>,
+    pub released_networks: Vec<IdBuf<Network>>,
+    /// Next wake-up time of each reconciled service.
+    pub wakeup_times: BTreeMap<IdBuf<Service>, Option<UnixTime>>,
+    /// Next wake-up time of each reconciled volume.
+    pub volume_wakeup_times: BTreeMap<IdBuf<Volume>, Option<UnixTime>>,
     /// Reconciled services with tasks that are waiting for a node or an address.
-    pub waiting_services: BTreeSet<String>,
+    pub waiting_services: BTreeSet<IdBuf<Service>>,
     /// Reconciled services that are waiting for a dependency.
-    pub blocked_services: BTreeSet<String>,
+    pub blocked_services: BTreeSet<IdBuf<Service>>,
     /// Reconciled services that can ignore normal task progress.
-    pub settled_services: BTreeSet<String>,
+    pub settled_services: BTreeSet<IdBuf<Service>>,
     /// Services deferred to the next pass because this plan is full.
-    pub postponed_services: BTreeSet<String>,
+    pub postponed_services: BTreeSet<IdBuf<Service>>,
 }
 
 impl Plan {
@@ -53,9 +55,9 @@ impl Plan {
         let view = pass.view;
         let mut plan = Plan {
             released_networks: pass.released_networks,
-            networks: pass.networks.into_values().filter(|n| view.get(&n.id) != Some(n)).collect(),
-            nodes: pass.nodes.into_values().filter(|n| view.get(&n.id) != Some(n)).collect(),
-            services: pass.services.into_values().filter(|s| view.get(&s.id) != Some(s)).collect(),
+            networks: pass.networks.into_values().filter(|n| view.get(n.id()) != Some(n)).collect(),
+            nodes: pass.nodes.into_values().filter(|n| view.get(n.id()) != Some(n)).collect(),
+            services: pass.services.into_values().filter(|s| view.get(s.id()) != Some(s)).collect(),
             volume_groups: group_by_operation(view, pass.volumes.written),
             removed_volume_ids: pass.volumes.removed_ids,
             ..Plan::default()
@@ -64,11 +66,11 @@ impl Plan {
         // Write services with a new spec version first. If the plan is truncated, a service must not
         // be recorded as having restarted dependents that were not written.
         plan.services.sort_by_key(|service| {
-            let stored = view.get::<Service>(&service.id);
+            let stored = view.get::<Service>(service.id());
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
         });
 
-        let mut tasks: Vec<(String, Option<Box<Task>>)> = pass.tasks.into_iter().collect();
+        let mut tasks: Vec<(IdBuf<Task>, Option<Box<Task>>)> = pass.tasks.into_iter().collect();
         tasks.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         plan.created_tasks.reserve(tasks.len());
         for (id, task) in tasks {
@@ -77,12 +79,12 @@ impl Plan {
 
         plan.stopped_tasks = plan
             .updated_tasks
-            .extract_if(.., |task| pass.volumes.stopped_task_ids.contains(&task.id))
+            .extract_if(.., |task| pass.volumes.stopped_task_ids.contains(task.id()))
             .collect();
         plan
     }
 
-    fn add_task(&mut self, view: &View, id: String, task: Option<Task>) {
+    fn add_task(&mut self, view: &View, id: IdBuf<Task>, task: Option<Task>) {
         match (view.get::<Task>(&id), task) {
             (None, None) => {}
             (Some(_), None) => self.removed_task_ids.push(id),
@@ -207,12 +209,12 @@ impl Plan {
 }
 
 /// Estimates the number of bytes that the removal of an object adds to a commit.
-fn removal_size(id: &str) -> usize {
+fn removal_size<T>(id: &Id<T>) -> usize {
     id.len() * 2
 }
 
 /// Groups the changed volumes by the move or restore that they take part in or start.
-fn group_by_operation(view: &View, volumes: BTreeMap<String, Volume>) -> Vec<Vec<Volume>> {
+fn group_by_operation(view: &View, volumes: BTreeMap<IdBuf<Volume>, Volume>) -> Vec<Vec<Volume>> {
     let mut groups: BTreeMap<String, Vec<Volume>> = BTreeMap::new();
     for (id, volume) in volumes {
         let stored = view.get_including_deleted::<Volume>(&id);
@@ -222,7 +224,7 @@ fn group_by_operation(view: &View, volumes: BTreeMap<String, Volume>) -> Vec<Vec
 
         // The stored version has the operation that this pass ends, the new version one it starts.
         let operation = stored.and_then(replacing_operation).or(replacing_operation(&volume));
-        let key = operation.map_or(id, |operation| operation.id.clone());
+        let key = operation.map_or(id.into(), |operation| operation.id.clone());
         groups.entry(key).or_default().push(volume);
     }
     groups.into_values().collect()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeStage,
 };
@@ -13,19 +14,19 @@ use swarm_spec::volume::claim;
 pub(crate) struct Scope {
     /// Whether all services and nodes are reconciled.
     pub(crate) full: bool,
-    pub(crate) services: BTreeSet<String>,
+    pub(crate) services: BTreeSet<IdBuf<Service>>,
     /// Nodes whose network attachments may need to change.
-    pub(crate) nodes: BTreeSet<String>,
+    pub(crate) nodes: BTreeSet<IdBuf<Node>>,
     /// Nodes that may no longer satisfy their tasks' requirements.
-    pub(crate) nodes_to_enforce: BTreeSet<String>,
+    pub(crate) nodes_to_enforce: BTreeSet<IdBuf<Node>>,
     /// Changed nodes that triggered a full reconciliation.
-    pub(crate) changed_nodes: BTreeSet<String>,
+    pub(crate) changed_nodes: BTreeSet<IdBuf<Node>>,
     /// Whether resources were freed or added, so that pending tasks should be retried.
     pub(crate) retry_waiting: bool,
     /// Whether networks need allocation.
     pub(crate) allocate_networks: bool,
     /// IDs of the volumes to reconcile. Every pass also reconciles the volumes with an operation in progress.
-    pub(crate) volumes: BTreeSet<String>,
+    pub(crate) volumes: BTreeSet<IdBuf<Volume>>,
     /// Whether all volumes are reconciled.
     pub(crate) all_volumes: bool,
 }
@@ -44,7 +45,7 @@ impl Scope {
         if let Some(task) = change.object::<Task>() {
             self.add_task_change(change.action, task, change.old());
         } else if let Some(service) = change.object::<Service>() {
-            self.services.insert(service.id.clone());
+            self.services.insert(service.id().to_owned());
             // Another service may be waiting for its ports or addresses.
             self.retry_waiting |= change.action != Action::Created;
             self.all_volumes |= may_lift_constraints(change.action, service, change.old());
@@ -57,7 +58,7 @@ impl Scope {
             self.full |= !is_unchanged;
         } else if let Some(volume) = change.object::<Volume>() {
             if change.action != Action::Updated || affects_tasks(volume, change.old()) {
-                self.add_volume(&volume.id);
+                self.add_volume(volume.id());
             }
         } else if change.object::<Network>().is_some() {
             self.allocate_networks = true;
@@ -75,7 +76,7 @@ impl Scope {
 
             // The node may release addresses that pending tasks can use.
             if old.container_attachments != node.container_attachments {
-                self.nodes.insert(node.id.clone());
+                self.nodes.insert(node.id().to_owned());
                 self.retry_waiting = true;
             }
 
@@ -84,20 +85,20 @@ impl Scope {
 
         if action != Action::Updated || affects_scheduling(node, old) {
             self.full = true;
-            self.changed_nodes.insert(node.id.clone());
+            self.changed_nodes.insert(node.id().to_owned());
         }
     }
 
     /// Adds a volume, and the pending tasks, which may be waiting for it.
-    pub(crate) fn add_volume(&mut self, id: &str) {
+    pub(crate) fn add_volume(&mut self, id: &Id<Volume>) {
         self.volumes.insert(id.to_owned());
         self.retry_waiting = true;
     }
 
     /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are ignored.
     fn add_inventory_change(&mut self, node: &Node, old: &Node) {
-        fn identity(local: &LocalVolume) -> (&str, &str, u64, bool) {
-            (&local.volume_id, &local.name, local.generation, local.external)
+        fn identity(local: &LocalVolume) -> (Option<&Id<Volume>>, &str, u64, bool) {
+            (local.volume_id(), &local.name, local.generation, local.external)
         }
 
         if old.volumes == node.volumes {
@@ -109,52 +110,54 @@ impl Scope {
         for &(volume_id, ..) in before.symmetric_difference(&after) {
             self.retry_waiting = true;
             // An unmanaged volume has no ID.
-            if !volume_id.is_empty() {
+            if let Some(volume_id) = volume_id {
                 self.volumes.insert(volume_id.to_owned());
             }
         }
     }
 
     fn add_task_change(&mut self, action: Action, task: &Task, old: Option<&Task>) {
-        self.services.insert(task.service_id.clone());
+        self.services.insert(task.service_id().to_owned());
 
         let detached = old.is_some_and(|o| o.networks.len() > task.networks.len());
         let frees_resources = action == Action::Removed
             || detached
             || (task.is_terminal() && old.is_some_and(|o| !o.is_terminal()));
-        if frees_resources && !task.node_id.is_empty() {
-            self.nodes.insert(task.node_id.clone());
+        if frees_resources && let Some(node_id) = task.node_id() {
+            self.nodes.insert(node_id.to_owned());
         }
         self.retry_waiting |= frees_resources;
     }
 
     /// Returns the IDs of the services to reconcile. A full scope includes deleted services that still have tasks.
-    pub(crate) fn services(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn services(&self, view: &View) -> BTreeSet<IdBuf<Service>> {
         if !self.full {
             return self.services.clone();
         }
-        let owners = view.first_task_per_service().map(|t| &t.service_id);
-        view.all::<Service>().map(|s| &s.id).chain(owners).cloned().collect()
+        let owners = view.first_task_per_service().map(|t| t.service_id());
+        view.all::<Service>().map(|s| s.id()).chain(owners).map(Id::to_owned).collect()
     }
 
     /// Returns the nodes that may need attachment changes.
-    pub(crate) fn nodes(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn nodes(&self, view: &View) -> BTreeSet<IdBuf<Node>> {
         if !self.full {
             return self.nodes.union(&self.nodes_to_enforce).cloned().collect();
         }
-        view.all::<Node>().map(|n| n.id.clone()).collect()
+        view.all::<Node>().map(|n| n.id().to_owned()).collect()
     }
 
     /// Returns the IDs of the volumes to reconcile, including removed volumes.
-    pub(crate) fn volumes(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn volumes(&self, view: &View) -> BTreeSet<IdBuf<Volume>> {
         let mut ids = self.volumes.clone();
         if self.full || self.all_volumes {
-            ids.extend(view.all::<Volume>().chain(view.pending_delete()).map(|v| v.id.clone()));
+            ids.extend(
+                view.all::<Volume>().chain(view.pending_delete()).map(|v| v.id().to_owned()),
+            );
         }
         ids
     }
 
-    pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<IdBuf<Node>> {
         if self.full { self.nodes(view) } else { self.nodes_to_enforce.clone() }
     }
 }

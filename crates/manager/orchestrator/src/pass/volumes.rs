@@ -2,22 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::{LocalVolume, Node, Task, Volume, VolumeBinding};
 
 use super::Pass;
 
-type MultiMap = BTreeMap<String, BTreeSet<String>>;
+/// The IDs of objects of kind `T` by key.
+type MultiMap<K, T> = BTreeMap<K, BTreeSet<IdBuf<T>>>;
 
 /// Indexes for finding the tasks, copies and operations of volumes without scanning the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct VolumeIndex {
     /// IDs of the bound tasks by volume ID, excluding tasks that were shut down and have terminated.
-    tasks_by_volume: MultiMap,
+    tasks_by_volume: MultiMap<IdBuf<Volume>, Task>,
     /// IDs of the nodes that report a volume, by volume name.
-    nodes_by_name: MultiMap,
+    nodes_by_name: MultiMap<String, Node>,
     /// IDs of the volumes with an operation in progress.
-    pub(crate) busy_volumes: BTreeSet<String>,
+    pub(crate) busy_volumes: BTreeSet<IdBuf<Volume>>,
 }
 
 impl VolumeIndex {
@@ -25,7 +27,7 @@ impl VolumeIndex {
         for (task, is_present) in [(old, false), (new, true)] {
             let Some(task) = task.filter(|t| t.should_run() || !t.is_terminal()) else { continue };
             for binding in &task.volumes {
-                set_entry(&mut self.tasks_by_volume, &binding.volume_id, &task.id, is_present);
+                set_entry(&mut self.tasks_by_volume, binding.volume_id(), task.id(), is_present);
             }
         }
     }
@@ -34,21 +36,24 @@ impl VolumeIndex {
         for (node, is_present) in [(old, false), (new, true)] {
             let Some(node) = node else { continue };
             for local in &node.volumes {
-                set_entry(&mut self.nodes_by_name, &local.name, &node.id, is_present);
+                set_entry(&mut self.nodes_by_name, local.name.as_str(), node.id(), is_present);
             }
         }
     }
 
     pub(crate) fn replace_volume(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
         if let Some(old) = old {
-            self.busy_volumes.remove(&old.id);
+            self.busy_volumes.remove(old.id());
         }
-        self.busy_volumes.extend(new.filter(|v| v.operation.is_some()).map(|v| v.id.clone()));
+        self.busy_volumes.extend(new.filter(|v| v.operation.is_some()).map(|v| v.id().to_owned()));
     }
 }
 
 /// Adds `value` to the set of `key`, or removes it. Empty sets are not kept.
-fn set_entry(map: &mut MultiMap, key: &str, value: &str, is_present: bool) {
+fn set_entry<K, T>(map: &mut MultiMap<K::Owned, T>, key: &K, value: &Id<T>, is_present: bool)
+where
+    K: ToOwned<Owned: Ord> + Ord + ?Sized,
+{
     if is_present {
         map.entry(key.to_owned()).or_default().insert(value.to_owned());
     } else if let Some(values) = map.get_mut(key) {
@@ -63,50 +68,55 @@ fn set_entry(map: &mut MultiMap, key: &str, value: &str, is_present: bool) {
 #[derive(Default)]
 pub(crate) struct VolumeChanges {
     /// Created and updated volumes by ID.
-    pub(super) written: BTreeMap<String, Volume>,
-    pub(crate) removed_ids: Vec<String>,
+    pub(super) written: BTreeMap<IdBuf<Volume>, Volume>,
+    pub(crate) removed_ids: Vec<IdBuf<Volume>>,
     /// IDs of the tasks that were shut down because of a volume.
-    pub(crate) stopped_task_ids: BTreeSet<String>,
+    pub(crate) stopped_task_ids: BTreeSet<IdBuf<Task>>,
     /// IDs of the created volumes by name.
-    created_ids: BTreeMap<String, String>,
+    created_ids: BTreeMap<String, IdBuf<Volume>>,
     /// IDs of the tasks bound in this pass, by volume ID.
-    bound_tasks: MultiMap,
+    bound_tasks: MultiMap<IdBuf<Volume>, Task>,
 }
 
 impl Pass<'_> {
-    pub(crate) fn volume(&self, id: &str) -> Option<&Volume> {
+    pub(crate) fn volume(&self, id: &Id<Volume>) -> Option<&Volume> {
         self.volume_including_deleted(id).filter(|volume| !volume.pending_delete)
     }
 
-    pub(crate) fn volume_including_deleted(&self, id: &str) -> Option<&Volume> {
+    pub(crate) fn volume_including_deleted(&self, id: &Id<Volume>) -> Option<&Volume> {
         self.volumes.written.get(id).or_else(|| self.view.get_including_deleted(id))
     }
 
     pub(crate) fn volume_by_name(&self, name: &str) -> Option<&Volume> {
-        let stored = self.view.by_name::<Volume>(name).map(|volume| &volume.id);
-        self.volume(stored.or_else(|| self.volumes.created_ids.get(name))?)
+        let stored = self.view.by_name::<Volume>(name).map(|volume| volume.id());
+        self.volume(stored.or_else(|| self.volumes.created_ids.get(name).map(|id| &**id))?)
+    }
+
+    /// Returns the node with the current copy, unless there is no copy or the node was removed.
+    pub(crate) fn owner_of(&self, volume: &Volume) -> Option<&Node> {
+        self.node(volume.node_id()?)
     }
 
     /// Adds or replaces a volume.
     pub(crate) fn put_volume(&mut self, volume: Volume) {
-        match self.volume_including_deleted(&volume.id) {
+        match self.volume_including_deleted(volume.id()) {
             Some(current) if *current == volume => return,
             Some(_) => {}
             None => {
-                self.volumes.created_ids.insert(volume.name().to_owned(), volume.id.clone());
+                self.volumes.created_ids.insert(volume.name().to_owned(), volume.id().to_owned());
             }
         }
-        self.volumes.written.insert(volume.id.clone(), volume);
+        self.volumes.written.insert(volume.id().to_owned(), volume);
     }
 
     /// Adds `binding` to the task.
-    pub(crate) fn bind_task(&mut self, task_id: &str, binding: VolumeBinding) {
-        set_entry(&mut self.volumes.bound_tasks, &binding.volume_id, task_id, true);
+    pub(crate) fn bind_task(&mut self, task_id: &Id<Task>, binding: VolumeBinding) {
+        set_entry(&mut self.volumes.bound_tasks, binding.volume_id(), task_id, true);
         self.edit_task(task_id, |task| task.volumes.push(binding));
     }
 
     /// Returns the tasks that are bound to any generation of the volume and should run or have not terminated.
-    pub(crate) fn tasks_of_volume(&self, volume_id: &str) -> impl Iterator<Item = &Task> {
+    pub(crate) fn tasks_of_volume(&self, volume_id: &Id<Volume>) -> impl Iterator<Item = &Task> {
         let stored = self.cache.volumes().tasks_by_volume.get(volume_id);
         let ids = stored.into_iter().chain(self.volumes.bound_tasks.get(volume_id)).flatten();
         ids.filter_map(|id| self.task(id))

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, Task, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -55,7 +55,7 @@ impl Controller for Balancer {
 
 async fn rebalance_once(store: &Store, clock: &Clock) -> Result<usize, StoreError> {
     let view = store.view();
-    let now = clock.now_nanos();
+    let now = clock.now();
     if !is_due(&view, now) {
         return Ok(0);
     }
@@ -67,7 +67,7 @@ async fn rebalance_once(store: &Store, clock: &Clock) -> Result<usize, StoreErro
 }
 
 /// Returns whether rebalancing is enabled, all nodes are stable and no task is being moved.
-fn is_due(view: &View, now: i64) -> bool {
+fn is_due(view: &View, now: UnixTime) -> bool {
     let enabled = view.cluster().and_then(|c| c.spec.as_ref()).is_some_and(|s| s.auto_rebalance);
     enabled
         && view.all::<Node>().all(|node| is_stable(node, now))
@@ -76,9 +76,9 @@ fn is_due(view: &View, now: i64) -> bool {
             .all(|t: &Task| t.eviction_reason.is_empty())
 }
 
-fn is_stable(node: &Node, now: i64) -> bool {
+fn is_stable(node: &Node, now: UnixTime) -> bool {
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
-    since.is_none_or(|since| now.saturating_sub(to_nanos(since)) >= nanos(NODE_STABILITY_PERIOD))
+    since.is_none_or(|since| now.saturating_duration_since(since.into()) >= NODE_STABILITY_PERIOD)
 }
 
 #[cfg(test)]
@@ -99,12 +99,12 @@ mod tests {
         world.converge();
         world.add_node("b");
         world.set_node_state("b", NodeState::NodeReady);
-        let time = Arc::new(AtomicI64::new(world.now));
+        let time = Arc::new(AtomicI64::new(world.now.as_nanos()));
         let clock_time = Arc::clone(&time);
         let now =
             move || UNIX_EPOCH + Duration::from_nanos(clock_time.load(Ordering::Relaxed) as u64);
         let clock = Clock::new(now);
-        time.fetch_add(nanos(NODE_STABILITY_PERIOD), Ordering::Relaxed);
+        time.fetch_add(swarm_api::time::nanos(NODE_STABILITY_PERIOD), Ordering::Relaxed);
         assert_eq!(
             rebalance_once(&world.store, &clock).await.unwrap(),
             0,

@@ -43,7 +43,7 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
 fn creator_priorities(pass: &Pass<'_>, pending: &PendingTasks) -> BTreeMap<String, i32> {
     let mut priorities: BTreeMap<String, i32> = BTreeMap::new();
     for task in pending.values().filter(|tasks| has_named_mounts(tasks)).flatten() {
-        let Some(service) = pass.service(&task.service_id) else { continue };
+        let Some(service) = pass.service(task.service_id()) else { continue };
         for name in new_volume_names(pass, service, task) {
             let highest = priorities.entry(name).or_insert(i32::MIN);
             *highest = service.priority().max(*highest);

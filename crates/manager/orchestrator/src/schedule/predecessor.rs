@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::Id;
 use swarm_api::{Task, TaskState, UpdateOrder};
 use swarm_scheduler::{Predecessor, TaskGroup};
 
@@ -24,16 +25,14 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>
 
     for candidate in group.tasks.iter_mut().filter(|task| is_replacement(pass, task.task_id)) {
         let Some(task) = pass.task(candidate.task_id) else { continue };
-        candidate.predecessor = by_slot.get(&Slot::for_task(task)).map(|old| Predecessor {
-            task_id: &old.id,
-            node_id: &old.node_id,
-            may_overlap,
+        candidate.predecessor = by_slot.get(&Slot::for_task(task)).and_then(|old| {
+            Some(Predecessor { task_id: old.id(), node_id: old.node_id()?, may_overlap })
         });
     }
 }
 
 /// A replacement has the desired state `Ready` until it may start.
-fn is_replacement(pass: &Pass<'_>, task_id: &str) -> bool {
+fn is_replacement(pass: &Pass<'_>, task_id: &Id<Task>) -> bool {
     pass.task(task_id).is_some_and(|task| task.desired_state() == TaskState::Ready)
 }
 
@@ -59,14 +58,14 @@ pub(crate) fn reclaim_address(
 
     let slot = Slot::for_task(task);
     let predecessor = pass
-        .tasks_of_service(&task.service_id)
+        .tasks_of_service(task.service_id())
         .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_active(pass, t))
-        .find(|t| t.networks.iter().any(|n| pools.is_full(pass, &n.network_id)))
-        .map(|t| t.id.clone());
+        .find(|t| t.networks.iter().any(|n| pools.is_full(pass, n.network_id())))
+        .map(|t| t.id().to_owned());
     let Some(predecessor) = predecessor else { return error.to_string() };
 
     pass.raise_desired_state(&predecessor, TaskState::Shutdown);
-    pass.edit_task(&task.id, |t| {
+    pass.edit_task(task.id(), |t| {
         "no free address for both tasks".clone_into(&mut t.stop_first_reason)
     });
     format!("waiting for the previous task's address: {error}")

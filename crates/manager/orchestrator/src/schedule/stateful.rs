@@ -4,8 +4,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeAvailability, Service, Task, TaskState, Volume};
+use swarm_api::{Network, Node, NodeAvailability, Service, Task, TaskState, Volume};
 use swarm_scheduler::{ClusterView, Decision, Outcome, TaskGroup, explain, schedule};
 use swarm_spec::volume::claim::{self, Claim};
 
@@ -24,8 +25,8 @@ use crate::volume::unmanaged;
 pub(super) struct StatefulScheduler<'s> {
     pub(super) pools: &'s mut Option<IpPools>,
     pub(super) cluster: &'s mut ClusterView,
-    pub(super) services: &'s BTreeMap<String, Service>,
-    pub(super) drivers: &'s BTreeMap<String, String>,
+    pub(super) services: &'s BTreeMap<IdBuf<Service>, Service>,
+    pub(super) drivers: &'s BTreeMap<IdBuf<Network>, String>,
 }
 
 /// A scheduling outcome, and the move that must start if the task is assigned.
@@ -60,7 +61,7 @@ impl StatefulScheduler<'_> {
         for task in pending.values().flatten() {
             if let Some(spec) = task.spec.as_deref()
                 && claim::named_mounts(spec).next().is_some()
-                && let Some(service) = services.get(&task.service_id)
+                && let Some(service) = services.get(task.service_id())
             {
                 queue.push((service, task.clone()));
             }
@@ -78,12 +79,12 @@ impl StatefulScheduler<'_> {
         let mut handled = BTreeSet::new();
         for (service, task) in &queue {
             if self.place(pass, service, task, &mut preemptions) {
-                handled.insert(task.id.as_str());
+                handled.insert(task.id());
             }
         }
 
         pending.retain(|_, tasks| {
-            tasks.retain(|task| !handled.contains(task.id.as_str()));
+            tasks.retain(|task| !handled.contains(task.id()));
             !tasks.is_empty()
         });
         preemptions
@@ -98,7 +99,7 @@ impl StatefulScheduler<'_> {
         preemptions: &mut Vec<Decision>,
     ) -> bool {
         if let Some(reason) = fence_reason(pass, service, task) {
-            pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+            pass.set_observed_state(task.id(), TaskState::Pending, &reason);
             return true;
         }
 
@@ -115,7 +116,7 @@ impl StatefulScheduler<'_> {
                 && let Some(node) =
                     unmanaged::data_node(pass, service, spec, task.slot, &claim.name)
             {
-                let node_id = node.id.clone();
+                let node_id = node.id().to_owned();
                 ensure_volume(pass, claim, &node_id);
             }
         }
@@ -125,7 +126,7 @@ impl StatefulScheduler<'_> {
         let placement = restart.or_else(|| self.decide(pass, service, task, &claims));
         let Some(Placement { outcome, required_move }) = placement else { return false };
 
-        let decision = Decision { task_id: task.id.clone(), outcome };
+        let decision = Decision { task_id: task.id().to_owned(), outcome };
         if matches!(decision.outcome, Outcome::Preempt(_)) {
             preemptions.push(decision);
             return true;
@@ -230,7 +231,7 @@ impl StatefulScheduler<'_> {
         &mut self,
         pass: &Pass<'_>,
         group: &TaskGroup<'_>,
-        node_id: Option<&str>,
+        node_id: Option<&Id<Node>>,
     ) -> Option<Outcome> {
         let mut group = group.clone();
         for task in &mut group.tasks {
@@ -244,7 +245,7 @@ impl StatefulScheduler<'_> {
         &mut self,
         pass: &Pass<'_>,
         group: &TaskGroup<'_>,
-        node_id: &str,
+        node_id: &Id<Node>,
     ) -> Option<Outcome> {
         let stored = pass.view.get::<Node>(node_id)?;
         let mut active = stored.clone();
@@ -277,7 +278,7 @@ fn bind_claim(
     pass: &mut Pass<'_>,
     task: &Task,
     claim: &Claim<'_>,
-    node_id: &str,
+    node_id: &Id<Node>,
     is_restart: bool,
 ) {
     ensure_volume(pass, claim, node_id);

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Task, TaskSpec, TaskState, mount};
+use swarm_api::id::Id;
+use swarm_api::{Node, Task, TaskSpec, TaskState, mount};
 use swarm_scheduler::{
     Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
 };
@@ -22,7 +23,7 @@ const WAITING_MESSAGE: &str = "waiting for the previous task to stop: the volume
 
 /// A task's preferred node.
 struct Affinity<'d> {
-    node_id: &'d str,
+    node_id: &'d Id<Node>,
     /// Whether the previous task is stopping on the node, which will soon free its resources.
     frees_resources_soon: bool,
     /// The candidate's predecessor.
@@ -35,7 +36,7 @@ pub(crate) fn schedule_with_affinity(
     cluster: &mut ClusterView,
     groups: &mut [TaskGroup<'_>],
 ) -> Vec<Decision> {
-    let affinities: Vec<BTreeMap<&str, Affinity<'_>>> =
+    let affinities: Vec<BTreeMap<&Id<Task>, Affinity<'_>>> =
         groups.iter().map(|group| find_affinities(pass, group)).collect();
 
     let mut pinned = Vec::new();
@@ -63,8 +64,7 @@ pub(crate) fn schedule_with_affinity(
     // A task that does not fit waits if its previous task is about to free the node. Otherwise its
     // decision is dropped, and it is scheduled like any other task.
     decisions.retain_mut(|decision| {
-        let affinity =
-            affinities.iter().find_map(|affinities| affinities.get(decision.task_id.as_str()));
+        let affinity = affinities.iter().find_map(|affinities| affinities.get(&*decision.task_id));
         match &mut decision.outcome {
             Outcome::Assigned(_) | Outcome::StopFirst { .. } => true,
             outcome if affinity.is_some_and(|affinity| affinity.frees_resources_soon) => {
@@ -75,7 +75,7 @@ pub(crate) fn schedule_with_affinity(
         }
     });
 
-    let decided: BTreeSet<&str> = decisions.iter().map(|d| d.task_id.as_str()).collect();
+    let decided: BTreeSet<&Id<Task>> = decisions.iter().map(|d| &*d.task_id).collect();
     for group in groups {
         group.tasks.retain(|task| !decided.contains(task.task_id));
     }
@@ -86,7 +86,7 @@ pub(crate) fn schedule_with_affinity(
 fn find_affinities<'d>(
     pass: &'d Pass<'_>,
     group: &TaskGroup<'d>,
-) -> BTreeMap<&'d str, Affinity<'d>> {
+) -> BTreeMap<&'d Id<Task>, Affinity<'d>> {
     let has_volumes = has_writable_volumes(group.spec);
     let woken = pass.service(group.service_id).filter(|service| service.is_wakeable());
     if !has_volumes && woken.is_none() {
@@ -105,16 +105,18 @@ fn find_affinities<'d>(
     let mut affinities = BTreeMap::new();
     for candidate in &group.tasks {
         let Some(task) = pass.task(candidate.task_id) else { continue };
-        if !task.node_id.is_empty() || task.consecutive_failures >= MAX_AFFINITY_FAILURES {
+        if task.node_id().is_some() || task.consecutive_failures >= MAX_AFFINITY_FAILURES {
             continue;
         }
 
         let predecessor = candidate.predecessor;
         let previous = latest_by_slot.get(&Slot::for_task(task));
-        if has_volumes && let Some(previous) = previous {
+        if has_volumes
+            && let Some(previous) = previous
+            && let Some(node_id) = previous.node_id()
+        {
             let frees_resources_soon = is_stopping(pass, previous);
-            let affinity =
-                Affinity { node_id: &previous.node_id, frees_resources_soon, predecessor };
+            let affinity = Affinity { node_id, frees_resources_soon, predecessor };
             affinities.insert(candidate.task_id, affinity);
             continue;
         }

@@ -23,7 +23,7 @@ pub(crate) fn report_operations(tx: &mut Transaction) -> Result<bool, StoreError
 }
 
 fn next_stage(view: &View, operation: &VolumeOperation) -> Option<VolumeStage> {
-    view.get::<Node>(&operation.node_id).filter(|node| !node.is_down())?;
+    view.get::<Node>(operation.node_id()).filter(|node| !node.is_down())?;
 
     let must_wait =
         operation.kind().creates_generation() && operation.phase() == VolumePhase::Preparing;
@@ -33,6 +33,6 @@ fn next_stage(view: &View, operation: &VolumeOperation) -> Option<VolumeStage> {
 
 /// Returns whether the task should run but cannot be prepared until a move or restore is committed.
 pub(crate) fn is_awaiting_volumes(view: &View, task: &Task) -> bool {
-    let mut volumes = task.volumes.iter().filter_map(|b| view.get::<Volume>(&b.volume_id));
+    let mut volumes = task.volumes.iter().filter_map(|b| view.get::<Volume>(b.volume_id()));
     task.should_run() && volumes.any(|volume| uses_staged_copy(task, volume))
 }

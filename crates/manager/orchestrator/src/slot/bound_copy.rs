@@ -1,6 +1,7 @@
 //! The copies of managed volumes that a task uses.
 
-use swarm_api::{Service, Task, Volume, VolumeOperation};
+use swarm_api::id::Id;
+use swarm_api::{Node, Service, Task, Volume, VolumeOperation};
 use swarm_spec::volume::claim;
 
 use crate::pass::Pass;
@@ -10,11 +11,11 @@ pub(crate) fn replacing_operation(volume: &Volume) -> Option<&VolumeOperation> {
     volume.operation.as_ref().filter(|operation| operation.kind().creates_generation())
 }
 
-/// Returns the node and generation of the copy that new tasks use. The node is empty if there is no copy.
-pub(crate) fn next_copy(volume: &Volume) -> (&str, u64) {
+/// Returns the node and generation of the copy that new tasks use. The node is `None` if there is no copy.
+pub(crate) fn next_copy(volume: &Volume) -> (Option<&Id<Node>>, u64) {
     match replacing_operation(volume) {
-        Some(operation) => (&operation.node_id, operation.generation),
-        None => (&volume.node_id, volume.generation),
+        Some(operation) => (Some(operation.node_id()), operation.generation),
+        None => (volume.node_id(), volume.generation),
     }
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn bound_volumes<'d>(
     pass: &'d Pass<'_>,
     task: &'d Task,
 ) -> impl Iterator<Item = &'d Volume> {
-    task.volumes.iter().filter_map(|binding| pass.volume(&binding.volume_id))
+    task.volumes.iter().filter_map(|binding| pass.volume(binding.volume_id()))
 }
 
 /// Returns whether the task cannot start until a move or restore is committed.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::time::from_nanos;
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
 };
@@ -37,7 +38,7 @@ pub(crate) fn create_with_state(
     service: &Service,
     slot: &Slot,
     desired: TaskState,
-) -> Option<String> {
+) -> Option<IdBuf<Task>> {
     let spec = pass.intern_spec(service.task_spec()?);
     let userns = resolve_userns(pass, &spec);
     let docker_socket = resolve_docker_socket(pass, &spec);
@@ -52,7 +53,7 @@ pub(crate) fn create_with_state(
     let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
     let routes = swarm_api::route::effective_routes(service).iter();
     let route_ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
-    let timestamp = Some(from_nanos(pass.now));
+    let timestamp = Some(pass.now.into());
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
 
     pass.put_task(Task {
@@ -63,7 +64,7 @@ pub(crate) fn create_with_state(
         slot: slot.number,
         canary: slot.canary,
         job_iteration: slot.job_iteration,
-        node_id: slot.node_id.clone(),
+        node_id: slot.node_id.clone().map(String::from).unwrap_or_default(),
         service_annotations: service.spec.as_ref().and_then(|s| s.annotations.clone()),
         status: Some(status),
         desired_state: desired.into(),
@@ -77,7 +78,7 @@ pub(crate) fn create_with_state(
         wakeable: service.is_wakeable(),
         ..Task::default()
     });
-    Some(id)
+    Some(IdBuf::new(id))
 }
 
 /// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running in the meantime.
@@ -88,7 +89,7 @@ pub(crate) fn retry_replacement(
     desired: TaskState,
     wakeup: &mut WakeupTime,
 ) {
-    let retry_at = status_time(failed).saturating_add(restart_delay(pass, failed));
+    let retry_at = status_time(failed) + restart_delay(pass, failed);
     if retry_at > pass.now {
         wakeup.request_at(retry_at);
     } else {
@@ -118,14 +119,14 @@ pub(crate) fn replace_task(
     service: &Service,
     old: &Task,
     desired: TaskState,
-    start_after: Option<i64>,
+    start_after: Option<UnixTime>,
 ) {
     let up_to_date = matches_spec(pass, service, old);
     let counts = RestartCounts::for_replacement(pass, old);
     let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
 
     pass.edit_task(&id, |task| {
-        task.start_after = start_after.map(from_nanos);
+        task.start_after = start_after.map(Into::into);
         task.restart_count = counts.restarts;
         task.consecutive_failures = counts.consecutive_failures;
     });

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{nanos, to_nanos, to_std_or};
+use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{Task, TaskState, defaults};
 
 use super::status_time;
@@ -17,10 +17,8 @@ const STOP_MARGIN: Duration = Duration::from_secs(60);
 
 impl NodeCondition {
     pub(crate) fn for_task(pass: &Pass<'_>, task: &Task) -> NodeCondition {
-        if task.node_id.is_empty() {
-            return NodeCondition::Healthy;
-        }
-        match pass.cache.node_condition(&task.node_id) {
+        let Some(node_id) = task.node_id() else { return NodeCondition::Healthy };
+        match pass.cache.node_condition(node_id) {
             // The node is healthy, but the task is being evicted.
             NodeCondition::Healthy if !task.eviction_reason.is_empty() => NodeCondition::Draining,
             condition => condition,
@@ -39,37 +37,37 @@ pub(crate) fn may_be_running(pass: &Pass<'_>, task: &Task) -> bool {
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
 }
 
-/// Returns the lease expiry of a singleton on an unreachable node, in nanoseconds since the epoch.
-pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
-    if !lease::is_singleton(task) || task.node_id.is_empty() {
+/// Returns the lease expiry of a singleton on an unreachable node.
+pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
+    if !lease::is_singleton(task) || task.node_id().is_none() {
         return None;
     }
 
-    let last_contact = match pass.node(&task.node_id) {
+    let last_contact = match pass.node_of(task) {
         _ if task.state() == TaskState::Orphaned => status_time(task),
         _ if !task.occupies_node() => return None,
         None => pass.now,
         Some(node) if node.is_down() => {
             let since = node.status.as_ref().and_then(|s| s.since.as_ref());
-            since.map_or(pass.now, to_nanos)
+            since.map_or(pass.now, UnixTime::from)
         }
         Some(_) => return None,
     };
-    Some(last_contact.saturating_add(nanos(lease::LEASE_DURATION + lease::EXPIRY_MARGIN)))
+    Some(last_contact + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
 }
 
 /// Returns the time at which a replacement can start even though the stopping task `old` has not reported termination.
-pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> i64 {
+pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> UnixTime {
     match lease_expiry(pass, old) {
         Some(end) => end,
-        None if lease::is_singleton(old) => i64::MAX,
-        None => pass.changed_at(old).saturating_add(stop_timeout(old)),
+        None if lease::is_singleton(old) => UnixTime::MAX,
+        None => pass.changed_at(old) + stop_timeout(old),
     }
 }
 
-/// Returns the maximum time to wait for the task to stop, in nanoseconds.
-pub(crate) fn stop_timeout(task: &Task) -> i64 {
+/// Returns the maximum time to wait for the task to stop.
+pub(crate) fn stop_timeout(task: &Task) -> Duration {
     let configured = task.container().and_then(|container| container.stop_grace_period.as_ref());
     let grace_period = to_std_or(configured, defaults::STOP_GRACE_PERIOD);
-    nanos(grace_period.saturating_add(STOP_MARGIN))
+    grace_period.saturating_add(STOP_MARGIN)
 }

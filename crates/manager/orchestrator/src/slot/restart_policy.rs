@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::time::Duration;
 
-use swarm_api::time::{nanos, to_nanos, to_std, to_std_or};
+use swarm_api::time::{UnixTime, to_std, to_std_or};
 use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
 use swarm_throttle::Backoff;
 
@@ -44,7 +44,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
     let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
     let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
 
-    let since = status_time(task).saturating_sub(nanos(window));
+    let since = status_time(task) - window;
     let attempts_in_window = slot_tasks.iter().map(Borrow::borrow).filter(|other: &&Task| {
         other.id != task.id
             && other.spec_version == task.spec_version
@@ -101,9 +101,9 @@ impl RestartCounts {
 
         // A task that never ran failed during preparation, so measure from its planned start time.
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
-        let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
-        let run_time = status_time(old).saturating_sub(started_at);
-        let threshold = nanos(MIN_STABLE_RUN.max(base_delay(old) * 2));
+        let started_at = started_at.map_or_else(|| pass.created_at(old), UnixTime::from);
+        let run_time = status_time(old).saturating_duration_since(started_at);
+        let threshold = MIN_STABLE_RUN.max(base_delay(old) * 2);
         let crashed = old.state() != TaskState::Complete && run_time < threshold;
 
         RestartCounts {
@@ -129,12 +129,12 @@ fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
     u32::try_from(attempts).unwrap_or(u32::MAX).max(MIN_RESTARTS_BEFORE_BACKOFF)
 }
 
-/// Returns the delay before `task` is replaced, in nanoseconds. The delay is 0 if the manager stopped the task.
+/// Returns the delay before `task` is replaced. The delay is 0 if the manager stopped the task.
 /// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks that failed together
 /// do not restart together.
-pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
+pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> Duration {
     if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
-        return 0;
+        return Duration::ZERO;
     }
 
     let base = base_delay(task);
@@ -143,10 +143,10 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
         failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
     let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
     if doubled == base {
-        return nanos(base);
+        return base;
     }
 
     // The remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
-    let jitter = (id::stable_hash(&task.id) % JITTER_STEPS) as u32;
-    nanos(doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR))
+    let jitter = (id::stable_hash(task.id()) % JITTER_STEPS) as u32;
+    doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR)
 }

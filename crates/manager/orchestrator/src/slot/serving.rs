@@ -40,7 +40,7 @@ impl AvailabilityGuard {
         service: &Service,
         config: Option<&UpdateConfig>,
     ) -> AvailabilityGuard {
-        let slots = tasks_by_slot(pass, &service.id).into_iter();
+        let slots = tasks_by_slot(pass, service.id()).into_iter();
         // Canary tasks do not serve the service's virtual IP, so they cannot stand in for regular tasks.
         let slots = slots.filter(|(slot, _)| !slot.canary);
         let slots: BTreeMap<Slot, SlotAvailability> =
@@ -89,7 +89,7 @@ pub(crate) fn task_availability(pass: &Pass<'_>, task: &Task) -> SlotAvailabilit
     match task.state() {
         TaskState::Running if reachable => SlotAvailability::Serving,
         // The scheduler found no suitable node.
-        TaskState::Pending if task.node_id.is_empty() => SlotAvailability::Vacant,
+        TaskState::Pending if task.node_id().is_none() => SlotAvailability::Vacant,
         _ if reachable && task.consecutive_failures < MAX_STARTUP_FAILURES => {
             SlotAvailability::Starting
         }

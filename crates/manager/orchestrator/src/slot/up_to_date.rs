@@ -48,7 +48,7 @@ fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -
     }
 
     without_constraints(old) == without_constraints(current)
-        && pass.node(&task.node_id).is_some_and(|node| meets_constraints(node, current))
+        && pass.node_of(task).is_some_and(|node| meets_constraints(node, current))
 }
 
 fn without_constraints(spec: &TaskSpec) -> TaskSpec {

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use swarm_api::ContainerAttachment;
+use swarm_api::id::Id;
 
 use super::*;
 use crate::NetworkConnector;
@@ -21,7 +22,7 @@ pub enum Event {
     Attach(usize, usize),
     RunPass,
     RunAgents,
-    WaitSecs(i64),
+    WaitSecs(u32),
 }
 
 pub const NODES: [&str; 3] = ["a", "b", "c"];
@@ -38,7 +39,7 @@ pub fn event() -> impl Strategy<Value = Event> {
         1 => (0usize..3, 0usize..3).prop_map(|(node, containers)| Event::Attach(node, containers)),
         4 => Just(Event::RunPass),
         4 => Just(Event::RunAgents),
-        3 => (1i64..20).prop_map(Event::WaitSecs),
+        3 => (1u32..20).prop_map(Event::WaitSecs),
     ]
 }
 
@@ -64,7 +65,7 @@ pub fn apply_event(world: &mut World, event: &Event) {
             world.run_pass();
         }
         Event::RunAgents => world.run_agents(),
-        Event::WaitSecs(seconds) => world.now += seconds * SECOND,
+        Event::WaitSecs(seconds) => world.now += *seconds * SECOND,
     }
 }
 
@@ -72,7 +73,7 @@ pub fn apply_event(world: &mut World, event: &Event) {
 fn set_attachments(world: &World, node: &str, containers: usize) {
     let result = world.store.transact(world.now, |tx| {
         let view = tx.view().clone();
-        if view.get::<Network>("app").is_none_or(|network| network.subnet.is_empty()) {
+        if view.get::<Network>(Id::new("app")).is_none_or(|network| network.subnet.is_empty()) {
             return Ok::<_, StoreError>(());
         }
 
@@ -82,7 +83,7 @@ fn set_attachments(world: &World, node: &str, containers: usize) {
             ..ContainerAttachment::default()
         };
         let requested = (0..containers).map(attachment).collect();
-        let node = view.get::<Node>(node).unwrap();
+        let node = view.get::<Node>(Id::new(node)).unwrap();
         let synced = NetworkConnector::new(&view).sync_attachments(&view, node, requested);
         assert!(synced.results.iter().all(Result::is_ok), "{:?}", synced.results);
         tx.update(synced.node)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::id::Id;
 use swarm_api::{EndpointMode, IpamConfig};
 
 use super::*;
@@ -9,7 +10,7 @@ use super::*;
 mod host_routes;
 
 fn get_network(world: &World, id: &str) -> Network {
-    world.store.view().get::<Network>(id).cloned().unwrap()
+    world.store.view().get::<Network>(Id::new(id)).cloned().unwrap()
 }
 
 fn add_subnet(spec: &mut NetworkSpec, subnet: &str) {
@@ -126,11 +127,13 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
     world.create_network("app", |_| {});
     world.create_service("web", 1, |s| on_network(s, "app"));
     world.converge();
-    let old_endpoint = world.store.view().get::<Service>("web").unwrap().endpoint.clone().unwrap();
+    let old_endpoint =
+        world.store.view().get::<Service>(Id::new("web")).unwrap().endpoint.clone().unwrap();
     world.remove::<Service>("web");
     world.create_service("next", 1, |s| on_network(s, "app"));
     world.run_passes();
-    let new_endpoint = world.store.view().get::<Service>("next").unwrap().endpoint.clone().unwrap();
+    let new_endpoint =
+        world.store.view().get::<Service>(Id::new("next")).unwrap().endpoint.clone().unwrap();
     assert_ne!(old_endpoint.virtual_ips, new_endpoint.virtual_ips);
     let old = get_network(&world, "app");
     world.remove::<Service>("next");
@@ -143,16 +146,16 @@ fn removed_objects_keep_addresses_until_tasks_stop() {
     let new = get_network(&world, "new");
     assert!(new.subnet != old.subnet && new.vni != old.vni);
     assert!(
-        view.get::<Network>("app").is_none()
-            && view.get_including_deleted::<Network>("app").is_some()
+        view.get::<Network>(Id::new("app")).is_none()
+            && view.get_including_deleted::<Network>(Id::new("app")).is_some()
     );
-    let node = view.get::<Node>("a").unwrap();
+    let node = view.get::<Node>(Id::new("a")).unwrap();
     assert!(
         node.attachments.iter().any(|a| a.network_id == "app"),
         "node should still be attached"
     );
     world.converge();
-    assert!(world.store.view().get_including_deleted::<Network>("app").is_none());
+    assert!(world.store.view().get_including_deleted::<Network>(Id::new("app")).is_none());
 }
 
 #[test]

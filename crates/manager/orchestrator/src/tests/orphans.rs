@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DAY_SECS: i64 = 24 * 3600;
+const DAY_SECS: u32 = 24 * 3600;
 
 #[test]
 fn orphans_tasks_after_one_day() {
@@ -14,7 +14,7 @@ fn orphans_tasks_after_one_day() {
     assert_eq!(tasks.len(), 2);
     let states = |world: &World| -> Vec<TaskState> {
         let view = world.store.view();
-        tasks.iter().map(|t| view.get::<Task>(&t.id).unwrap().state()).collect()
+        tasks.iter().map(|t| view.get::<Task>(t.id()).unwrap().state()).collect()
     };
     world.set_node_state("a", NodeState::NodeDown);
     world.advance_secs(DAY_SECS - 1);

@@ -1,5 +1,6 @@
 //! Tests for scheduling and eviction.
 
+use swarm_api::id::Id;
 use swarm_api::{GenericResource, ResourceRequirements, Resources};
 
 use super::*;
@@ -24,7 +25,7 @@ fn unschedulable_task_reports_reason_until_node_fits() {
     set_memory(&world, "b", 10);
     world.create_service("web", 1, |s| reserve_memory(s, 100));
     let plan = world.run_pass();
-    assert!(plan.waiting_services.contains("web"));
+    assert!(plan.waiting_services.contains(Id::new("web")));
     let task = world.tasks("web").remove(0);
     assert_eq!(task.state(), TaskState::Pending);
     assert_eq!(

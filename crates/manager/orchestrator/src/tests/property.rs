@@ -63,7 +63,7 @@ fn check_settled(world: &World) {
         let mut ids = swarm_api::id::random_id;
         let mut pass = Pass::new(&cache, world.now, &mut ids);
         if is_settled(&pass, service) {
-            assert_eq!(orchestrate_full(&mut pass, &service.id), WakeupTime::default());
+            assert_eq!(orchestrate_full(&mut pass, service.id()), WakeupTime::default());
             assert!(pass.tasks.is_empty() && pass.services.is_empty(), "{:?}", pass.tasks);
         }
     }
@@ -121,7 +121,7 @@ proptest! {
             on_network(s, "app");
             task_template(s).placement.get_or_insert_default().max_replicas = 1;
         });
-        let now = Arc::new(AtomicI64::new(world.now));
+        let now = Arc::new(AtomicI64::new(world.now.as_nanos()));
         let clock_time = Arc::clone(&now);
         let clock = Clock::new(move || {
             let now = clock_time.load(Ordering::Relaxed).unsigned_abs();
@@ -132,7 +132,7 @@ proptest! {
         let mut cache = PassCache::default();
         for event in events.iter().filter(|e| !matches!(e, Event::RunPass)) {
             apply_event(&mut world, event);
-            now.store(world.now, Ordering::Relaxed);
+            now.store(world.now.as_nanos(), Ordering::Relaxed);
             check_settled(&world);
             let mut passes = 0;
             while runner.collect_work(&mut commits) {

@@ -33,7 +33,7 @@ fn reuses_lowest_free_slot_numbers() {
     world.create_service("web", 3, |_| {});
     world.converge();
     let second = world.tasks("web").into_iter().find(|t| t.slot == 2).unwrap();
-    world.remove::<Task>(&second.id);
+    world.remove::<Task>(second.id());
     scale(&world, "web", 4);
     world.converge();
     assert_eq!(slot_numbers(&world.active_tasks("web")), [1, 2, 3, 4]);
@@ -193,7 +193,7 @@ fn drain_works_when_leader_clock_is_behind() {
     let mut world = World::new(&["a", "b"]);
     world.create_service("web", 3, |_| {});
     world.converge();
-    world.now -= 600 * SECOND;
+    world.now = world.now - 600 * SECOND;
     world.set_availability("a", NodeAvailability::Drain);
     world.converge();
     assert!(world.active_tasks("web").iter().all(|t| t.node_id == "b"));

@@ -1,5 +1,7 @@
 //! Tests for restart policies and backoff.
 
+use std::time::Duration;
+
 use super::*;
 
 const NEVER: RestartPolicy =
@@ -33,10 +35,10 @@ fn replaces_terminated_task_after_delay() {
         "replacement should be prepared during the delay"
     );
     assert_eq!(plan.next_wakeup(), Some(world.now + 5 * SECOND));
-    world.now += 5 * SECOND - 1;
+    world.now += 5 * SECOND - Duration::from_nanos(1);
     world.run_passes();
     assert_eq!(world.active_tasks("web")[0].desired_state(), TaskState::Ready);
-    world.now += 1;
+    world.now += Duration::from_nanos(1);
     world.run_passes();
     assert_eq!(world.active_tasks("web")[0].desired_state(), TaskState::Running);
 }
@@ -63,7 +65,7 @@ fn preparation_failures_honor_restart_delay() {
 fn clock_skew_does_not_extend_restart_delay() {
     let mut world = world_with_one_replica(None);
     terminate_task(&mut world, TaskState::Failed);
-    world.now -= 3600 * SECOND;
+    world.now = world.now - 3600 * SECOND;
     world.advance_secs(5);
     assert_eq!(world.running_count("web"), 1);
 }
@@ -178,8 +180,8 @@ fn crash_loop_backs_off_and_stable_run_resets() {
     for _ in 0..9 {
         let failed_at = world.now;
         let plan = terminate_task(&mut world, TaskState::Failed);
-        delays.push((plan.next_wakeup().unwrap() - failed_at) / SECOND);
-        world.advance_secs(delays[delays.len() - 1] + 1);
+        delays.push(plan.next_wakeup().unwrap().saturating_duration_since(failed_at).as_secs());
+        world.advance_secs(delays[delays.len() - 1] as u32 + 1);
     }
     for (delay, min) in delays.iter().zip([5, 5, 10, 20, 40, 80, 160, 300, 300]) {
         assert!((min..=min + min / 4).contains(delay), "{delays:?}");
@@ -189,7 +191,12 @@ fn crash_loop_backs_off_and_stable_run_resets() {
     let failed_at = world.now;
     terminate_task(&mut world, TaskState::Failed);
     world.advance_secs(5);
-    assert_eq!(world.running_count("web"), 1, "{} s", (world.now - failed_at) / SECOND);
+    assert_eq!(
+        world.running_count("web"),
+        1,
+        "{} s",
+        world.now.saturating_duration_since(failed_at).as_secs()
+    );
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +35,10 @@ async fn assigns_task_in_commit_after_service_creation() {
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
     let runner = tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
-    wait_until(&world.store, |s| !s.view().get::<Node>("a").unwrap().attachments.is_empty()).await;
+    wait_until(&world.store, |s| {
+        !s.view().get::<Node>(Id::new("a")).unwrap().attachments.is_empty()
+    })
+    .await;
     let version = world.store.view().version();
     let mut events = world.store.subscribe();
     let service = Service {
@@ -41,7 +46,7 @@ async fn assigns_task_in_commit_after_service_creation() {
         spec: Some(ServiceSpec { task: Some(TaskSpec::default()), ..Default::default() }),
         ..Default::default()
     };
-    let result = world.store.transact(0, |tx| tx.create(service.clone()));
+    let result = world.store.transact(UnixTime::EPOCH, |tx| tx.create(service.clone()));
     result.await.unwrap();
     events.next().await.unwrap();
     let second = events.next().await.unwrap();
@@ -62,8 +67,8 @@ async fn restart_timer_fires_without_commits() {
     wait_until(&world.store, |s| s.view().count::<Task>() == 1).await;
     let first = world.tasks("web").remove(0);
     let start = tokio::time::Instant::now();
-    let result = world.store.transact(0, |tx| {
-        let mut task = tx.view().get::<Task>(&first.id).cloned().unwrap();
+    let result = world.store.transact(UnixTime::EPOCH, |tx| {
+        let mut task = tx.view().get::<Task>(first.id()).cloned().unwrap();
         task.status.as_mut().unwrap().set_state(TaskState::Failed);
         tx.update(task)
     });
@@ -111,7 +116,7 @@ async fn pending_task_is_retried_after_no_op_pass() {
         view.all::<Task>().filter(|t| t.state() == state).count()
     };
     wait_until(&world.store, |s| count(s, TaskState::Pending) == 2).await;
-    let start_task = world.store.transact(0, |tx| {
+    let start_task = world.store.transact(UnixTime::EPOCH, |tx| {
         let assigned = tx.view().all::<Task>().find(|t| t.state() == TaskState::Assigned);
         let mut task = assigned.cloned().unwrap();
         task.status.as_mut().unwrap().set_state(TaskState::Running);
@@ -120,8 +125,8 @@ async fn pending_task_is_retried_after_no_op_pass() {
     start_task.await.unwrap();
     // Let a pass run without writing any changes.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let expand = world.store.transact(0, |tx| {
-        let mut network = tx.view().get::<Network>("tiny").cloned().unwrap();
+    let expand = world.store.transact(UnixTime::EPOCH, |tx| {
+        let mut network = tx.view().get::<Network>(Id::new("tiny")).cloned().unwrap();
         network.spec.as_mut().unwrap().ipam.push(config("10.77.0.0/24"));
         tx.update(network)
     });

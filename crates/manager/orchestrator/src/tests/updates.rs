@@ -1,5 +1,6 @@
 //! Tests for rolling updates and rollbacks.
 
+use swarm_api::time::UnixTime;
 use swarm_api::{ConfigReference, FailureAction, SecretReference, UpdateOrder, UpdateStatus};
 
 use super::*;
@@ -264,7 +265,7 @@ fn rollback_uses_rollback_config() {
     world.set_image("web", "app:2");
     world.advance_secs(60);
     // Start the rollback as the control API does.
-    let now = Some(from_nanos(world.now));
+    let now = Some(world.now.into());
     world.update_service("web", |s| {
         task_template(s).container.as_mut().unwrap().image = "app:1".into();
         s.rollback = Some(UpdateConfig::default());
@@ -447,7 +448,7 @@ fn update_keeps_pace_despite_clock_skew() {
         let mut world = world_with_service(4, UpdateConfig { delay: seconds(10), ..one_by_one() });
         world.set_image("web", "app:2");
         world.converge();
-        world.now += skew * SECOND;
+        world.now = UnixTime::from_nanos(world.now.as_nanos() + skew * 1_000_000_000);
         world.converge();
         let before = replaced_count(&world);
         // A clock that is ahead can shorten at most one delay, because the last task's true start time is unknown.

@@ -68,7 +68,7 @@ impl World {
                     0
                 },
                 target: "s3".into(),
-                started_at: Some(from_nanos(self.now)),
+                started_at: Some(self.now.into()),
                 ..Default::default()
             });
         });

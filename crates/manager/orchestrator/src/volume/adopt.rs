@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use swarm_api::{Service, Task, VolumeCondition};
+use swarm_api::id::Id;
+use swarm_api::{Node, Service, Task, VolumeCondition};
 use swarm_spec::volume::claim::{self, Claim};
 
 use super::binding::{bind, ensure_volume, managed_claims};
@@ -14,7 +15,7 @@ use crate::slot::was_prepared;
 
 /// Binds the service's assigned tasks that have become stateful, for example by scaling down. A task is restarted only if
 /// the volume's current copy is on another node, or if the volume was abandoned.
-pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
+pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
         return;
@@ -37,7 +38,7 @@ pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
 /// Returns the task's stateful claims that it is not bound to.
 fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec<Claim<'t>> {
     let Some(spec) = task.spec.as_deref() else { return Vec::new() };
-    if pass.node(&task.node_id).is_none() {
+    if pass.node_of(task).is_none() {
         return Vec::new();
     }
 
@@ -50,12 +51,12 @@ fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec
 fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Claim<'_>) {
     // A task that has not been prepared has no data yet. If an earlier task left some on another
     // node, that is the data to keep.
-    let mut node_id = task.node_id.clone();
+    let Some(mut node_id) = task.node_id().map(Id::to_owned) else { return };
     if !was_prepared(task)
         && let Some(spec) = task.spec.as_deref()
         && let Some(node) = data_node(pass, service, spec, task.slot, &claim.name)
     {
-        node_id.clone_from(&node.id);
+        node_id = node.id().to_owned();
     }
     ensure_volume(pass, claim, &node_id);
 
@@ -67,15 +68,20 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
         let generation = volume.generation;
         bind(pass, task, volume, generation);
     } else {
-        let reason =
-            format!("volume {} is on node {}", claim.name, hostname(pass, next_copy(&volume).0));
+        let host = next_copy(&volume).0.map_or("", |node_id| hostname(pass, node_id));
+        let reason = format!("volume {} is on node {host}", claim.name);
         replace::restart(pass, task, &reason);
     }
 }
 
 /// Returns the order in which slots are kept when the service is scaled down; lower is kept first. Slots with their own
 /// volumes are kept by number, and otherwise the task on the node with the shared volume is kept.
-pub(crate) fn keep_order(pass: &Pass<'_>, service: &Service, slot: u64, node_id: &str) -> u64 {
+pub(crate) fn keep_order(
+    pass: &Pass<'_>,
+    service: &Service,
+    slot: u64,
+    node_id: Option<&Id<Node>>,
+) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let claims = claim::claims(service, spec, slot);
     if claims.iter().any(|claim| claim.is_stateful() && is_per_slot(service, claim)) {
@@ -83,7 +89,7 @@ pub(crate) fn keep_order(pass: &Pass<'_>, service: &Service, slot: u64, node_id:
     }
 
     let mut volumes = claims.iter().filter_map(|claim| pass.volume_by_name(&claim.name));
-    u64::from(volumes.any(|volume| volume.node_id != node_id))
+    u64::from(volumes.any(|volume| volume.node_id() != node_id))
 }
 
 /// Returns whether the name of the claim's volume depends on the slot number.

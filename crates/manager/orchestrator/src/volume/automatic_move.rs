@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::from_nanos;
 use swarm_api::{
     Node, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind, VolumePhase,
 };
@@ -23,11 +23,11 @@ pub(crate) struct VolumeGroup(Vec<Volume>);
 impl VolumeGroup {
     /// Returns `volumes` and all volumes connected to them through live tasks, excluding those without a copy.
     pub(crate) fn connected_to(pass: &Pass<'_>, volumes: &[&Volume]) -> VolumeGroup {
-        let mut found: BTreeMap<&str, &Volume> = BTreeMap::new();
+        let mut found: BTreeMap<&Id<Volume>, &Volume> = BTreeMap::new();
         let mut queue = volumes.to_vec();
         while let Some(volume) = queue.pop() {
-            if !volume.node_id.is_empty() && found.insert(&volume.id, volume).is_none() {
-                let tasks = pass.tasks_of_volume(&volume.id).filter(|task| is_live(task));
+            if volume.node_id().is_some() && found.insert(volume.id(), volume).is_none() {
+                let tasks = pass.tasks_of_volume(volume.id()).filter(|task| is_live(task));
                 queue.extend(tasks.flat_map(|task| bound_volumes(pass, task)));
             }
         }
@@ -46,7 +46,7 @@ impl VolumeGroup {
         pass: &Pass<'_>,
         service: &Service,
         fits: &[NodeFit],
-    ) -> Option<String> {
+    ) -> Option<IdBuf<Node>> {
         let others = self.0.iter().flat_map(|volume| sharing_services(pass, volume));
         let others = others.filter(|other| {
             other.id != service.id && (other.replicas() != Some(0) || other.is_sleeping())
@@ -58,7 +58,7 @@ impl VolumeGroup {
         let suitable = nodes.filter(|node| specs.iter().all(|spec| matches_placement(node, spec)));
 
         // Among equal nodes, the first is the scheduler's choice.
-        suitable.min_by_key(|node| self.cost(node)).map(|node| node.id.clone())
+        suitable.min_by_key(|node| self.cost(node)).map(|node| node.id().to_owned())
     }
 
     fn cost(&self, node: &Node) -> MoveCost {
@@ -83,17 +83,17 @@ impl VolumeGroup {
     }
 
     /// Starts moving the volumes that are not on the node yet, and cancels their verifications.
-    pub(crate) fn start_move(self, pass: &mut Pass<'_>, node_id: &str, reason: &str) {
+    pub(crate) fn start_move(self, pass: &mut Pass<'_>, node_id: &Id<Node>, reason: &str) {
         // The shared ID makes the volumes change phases together.
         let id = pass.new_id();
-        let now = Some(from_nanos(pass.now));
+        let now = Some(pass.now.into());
 
-        for mut volume in self.0.into_iter().filter(|volume| volume.node_id != node_id) {
+        for mut volume in self.0.into_iter().filter(|volume| volume.node_id() != Some(node_id)) {
             volume.end_operation(VolumePhase::Canceled, "the volume is being moved", pass.now);
             volume.operation = Some(VolumeOperation {
                 id: id.clone(),
                 kind: VolumeOperationKind::Move.into(),
-                node_id: node_id.to_owned(),
+                node_id: node_id.into(),
                 generation: volume.allocate_generation(),
                 automatic: true,
                 reason: reason.to_owned(),
@@ -129,8 +129,11 @@ fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
     }
 
     let name = volume.name();
-    if pass.node(&volume.node_id).is_some_and(|node| !node.is_ready() && !node.is_down()) {
-        let host = hostname(pass, &volume.node_id);
+    if let Some(owner) = pass.owner_of(volume)
+        && !owner.is_ready()
+        && !owner.is_down()
+    {
+        let host = owner.hostname();
         return Some(format!("volume {name} is on node {host}, which is not ready"));
     }
     if let Some(reason) = unavailable_reason(pass.view, volume) {
@@ -140,7 +143,7 @@ fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
     if retry_time(volume, pass.now).is_some()
         && let Some(last) = unsuccessful_moves(volume).next()
     {
-        let host = hostname(pass, &last.node_id);
+        let host = hostname(pass, last.node_id());
         let error = &last.error;
         return Some(format!(
             "waiting to retry the move of volume {name}; the move to {host} ended: {error}"
@@ -153,7 +156,7 @@ fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
 /// Returns whether a task that waits for the move of `volumes` cannot run with their current copies.
 pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
     volumes.iter().any(|volume| {
-        let mut tasks = pass.tasks_of_volume(&volume.id);
+        let mut tasks = pass.tasks_of_volume(volume.id());
         tasks.any(|task| {
             task.should_run() && uses_staged_copy(task, volume) && needs_move(pass, task)
         })
@@ -163,7 +166,7 @@ pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
 fn needs_move(pass: &Pass<'_>, task: &Task) -> bool {
     // The task is not replaced if the user relaxes the service's constraints during the move, so
     // its own spec may still exclude a node that the service now allows.
-    let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
+    let service = pass.service(task.service_id()).filter(|s| matches_spec(pass, s, task));
     let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
 
     let bound: Vec<&Volume> = bound_volumes(pass, task).collect();

@@ -1,5 +1,6 @@
 //! Bindings between tasks and volumes: the volumes that a task needs, and their creation.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Annotations, Node, Service, Task, TaskSpec, Volume, VolumeBinding};
 use swarm_scheduler::matches_placement;
@@ -40,7 +41,7 @@ fn uses_separate_copy(
     volume: &Volume,
 ) -> bool {
     let is_bound = volume.bound_services.iter().any(|name| name == service.name());
-    if is_bound || pass.node(&volume.node_id).is_some_and(|owner| matches_placement(owner, spec)) {
+    if is_bound || pass.owner_of(volume).is_some_and(|owner| matches_placement(owner, spec)) {
         return false;
     }
 
@@ -71,14 +72,14 @@ pub(crate) fn sharing_services<'d>(
     volume: &'d Volume,
 ) -> impl Iterator<Item = &'d Service> {
     let stored = volume.bound_services.iter().filter_map(|name| pass.view.by_name::<Service>(name));
-    let services = stored.filter_map(|service| pass.service(&service.id));
+    let services = stored.filter_map(|service| pass.service(service.id()));
     services.filter(|service| claim::find_mount(service, volume.name()).is_some())
 }
 
 /// Creates the volume for `claim` on a node, or gives an abandoned volume that node. Other volumes are unchanged.
-pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &str) {
+pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &Id<Node>) {
     let mut volume = match pass.volume_by_name(&claim.name).cloned() {
-        Some(volume) if !volume.node_id.is_empty() || replacing_operation(&volume).is_some() => {
+        Some(volume) if volume.node_id().is_some() || replacing_operation(&volume).is_some() => {
             return;
         }
         Some(volume) => volume,
@@ -98,9 +99,9 @@ pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &st
 
 /// Binds the task to `generation` of the volume, and records its service in the volume.
 pub(crate) fn bind(pass: &mut Pass<'_>, task: &Task, mut volume: Volume, generation: u64) {
-    pass.bind_task(&task.id, VolumeBinding { generation, ..volume.binding() });
+    pass.bind_task(task.id(), VolumeBinding { generation, ..volume.binding() });
 
-    let Some(name) = pass.service(&task.service_id).map(|s| s.name().to_owned()) else { return };
+    let Some(name) = pass.service(task.service_id()).map(|s| s.name().to_owned()) else { return };
     let names = &mut volume.bound_services;
     if names.contains(&name) {
         return;

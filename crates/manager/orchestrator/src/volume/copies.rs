@@ -1,9 +1,10 @@
 //! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of outdated copies.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
+use swarm_api::{Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
@@ -19,18 +20,18 @@ const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
 const MAX_GENERATION_GAP: u64 = 1 << 20;
 
 /// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies left.
-pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut WakeupTime) {
+pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mut WakeupTime) {
     let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
-    volume.retained.retain(|copy| pass.node(&copy.node_id).is_some());
+    volume.retained.retain(|copy| pass.node(copy.node_id()).is_some());
     if volume.pending_delete && volume.involved_nodes().next().is_none() {
-        return pass.volumes.removed_ids.push(volume.id);
+        return pass.volumes.removed_ids.push(volume_id.to_owned());
     }
 
-    let reported: Vec<(&str, u64)> = pass
+    let reported: Vec<(&Id<Node>, u64)> = pass
         .local_volumes(volume.name())
         .into_iter()
         .filter(|(_, local)| local.volume_id == volume.id)
-        .map(|(node, local)| (node.id.as_str(), local.generation))
+        .map(|(node, local)| (node.id(), local.generation))
         .collect();
     recover_current_copy(pass, &mut volume, &reported);
     retain_outdated_copies(&mut volume, &reported, pass.now);
@@ -46,8 +47,8 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut Wakeu
 /// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists after a node rejoins
 /// with a new ID, or after the cluster is recovered from a snapshot that predates a commit. Nodes report only committed
 /// copies, so a report takes precedence over a history in which the operation did not succeed.
-fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str, u64)]) {
-    let is_lost = match pass.node(&volume.node_id) {
+fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
+    let is_lost = match pass.owner_of(volume) {
         Some(_) => volume.condition() == VolumeCondition::Missing,
         None => unavailable_reason(pass.view, volume).is_some(),
     };
@@ -58,14 +59,14 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
     let newest_known = volume.last_generation.max(volume.generation);
     let plausible = volume.generation..=newest_known.saturating_add(MAX_GENERATION_GAP);
     let candidates = reported.iter().filter(|(node_id, generation)| {
-        let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
+        let is_lost_copy = volume.node_id() == Some(node_id) && *generation == volume.generation;
         plausible.contains(generation) && !is_lost_copy && may_own(pass, volume, node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;
     };
 
-    if pass.node(&volume.node_id).is_some() {
+    if pass.owner_of(volume).is_some() {
         // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
         volume.retire_current_copy(pass.now);
     }
@@ -79,23 +80,23 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
 /// Returns whether the node meets the constraints of all services of the volume. Reports cannot
 /// be verified, so otherwise any worker could claim a lost volume and, as its owner, receive the
 /// password of its backups.
-fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &str) -> bool {
+fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &Id<Node>) -> bool {
     let Some(node) = pass.node(node_id) else { return false };
     let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
     specs.all(|spec| meets_constraints(node, spec))
 }
 
 /// Records reported copies of earlier generations, so that their nodes stop offering them to containers.
-fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i64) {
+fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
     for &(node_id, generation) in reported {
         let is_known =
-            volume.retained.iter().any(|c| c.node_id == node_id && c.generation == generation);
+            volume.retained.iter().any(|c| c.node_id() == node_id && c.generation == generation);
         if generation < volume.generation
             && !is_known
             && volume.retained.len() < MAX_RETAINED_COPIES
         {
-            let expires_at = Some(from_nanos(now.saturating_add(nanos(RETENTION_PERIOD))));
-            let node_id = node_id.to_owned();
+            let expires_at = Some((now + RETENTION_PERIOD).into());
+            let node_id = node_id.into();
             volume.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
         }
     }
@@ -122,10 +123,10 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 }
 
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
-fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
+fn expire_copies(volume: &mut Volume, now: UnixTime, wakeup: &mut WakeupTime) {
     let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
     for (index, copy) in unexpired.enumerate() {
-        match copy.expires_at.as_ref().map(to_nanos) {
+        match copy.expires_at.as_ref().map(UnixTime::from) {
             Some(time) if time > now && index < MAX_UNEXPIRED_COPIES => wakeup.request_at(time),
             _ => copy.expired = true,
         }
@@ -146,8 +147,8 @@ mod tests {
             let mut volume = Volume { node_id: "a".into(), generation: 1, ..Volume::default() };
             volume.operation =
                 Some(VolumeOperation { kind: kind.into(), generation: 2, ..Default::default() });
-            volume.end_operation(VolumePhase::Canceled, "", 0);
-            volume.retire_current_copy(0);
+            volume.end_operation(VolumePhase::Canceled, "", UnixTime::EPOCH);
+            volume.retire_current_copy(UnixTime::EPOCH);
             (volume.node_id, volume.generation) = ("a".into(), 2);
             expire_superseded(&mut volume);
             assert_eq!(volume.retained[0].expired, is_expired, "{kind:?}");

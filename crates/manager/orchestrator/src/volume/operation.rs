@@ -10,10 +10,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
-use swarm_api::time::{from_nanos, nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{
-    NodeAvailability, Task, TaskState, Volume, VolumeCondition, VolumeOperation,
+    Node, NodeAvailability, Task, TaskState, Volume, VolumeCondition, VolumeOperation,
     VolumeOperationKind as Kind, VolumePhase, VolumeStage,
 };
 
@@ -77,7 +78,7 @@ struct Operation {
 }
 
 /// Advances all operations in progress. Returns the wake-up time of each of their volumes.
-pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<String, WakeupTime> {
+pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<IdBuf<Volume>, WakeupTime> {
     let mut operations: BTreeMap<String, Operation> = BTreeMap::new();
     for volume in pass.cache.volumes().busy_volumes.iter().filter_map(|id| pass.volume(id)) {
         let Some(state) = &volume.operation else { continue };
@@ -91,7 +92,8 @@ pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<String, WakeupTime> {
     for operation in operations.values() {
         let mut wakeup = WakeupTime::default();
         operation.advance(pass, &mut wakeup);
-        wakeup_times.extend(operation.volumes.iter().map(|volume| (volume.id.clone(), wakeup)));
+        wakeup_times
+            .extend(operation.volumes.iter().map(|volume| (volume.id().to_owned(), wakeup)));
     }
     wakeup_times
 }
@@ -156,8 +158,8 @@ impl Operation {
             return Some(Step::Succeed);
         }
 
-        let node_id = &self.state.node_id;
-        if let Some(failure) = node_loss(pass, node_id, hostname(pass, node_id)) {
+        let node_id = self.state.node_id();
+        if let Some(failure) = node_loss(pass.node(node_id), hostname(pass, node_id)) {
             return Some(Step::Fail(failure));
         }
         if let Some(failure) = self.name_conflict(pass) {
@@ -183,9 +185,9 @@ impl Operation {
         }
 
         let name = self.volumes.first()?.name();
-        let node = pass.node(&self.state.node_id)?;
+        let node = pass.node(self.state.node_id())?;
         let exists =
-            node.volumes.iter().any(|local| local.name == name && local.volume_id.is_empty());
+            node.volumes.iter().any(|local| local.name == name && local.volume_id().is_none());
         exists.then(|| Failure::NameConflict {
             volume: name.to_owned(),
             host: node.hostname().to_owned(),
@@ -196,7 +198,7 @@ impl Operation {
     fn move_failure(&self, pass: &Pass<'_>) -> Option<Failure> {
         for volume in &self.volumes {
             let host = owner_hostname(pass.view, volume);
-            if let Some(failure) = node_loss(pass, &volume.node_id, host) {
+            if let Some(failure) = node_loss(pass.owner_of(volume), host) {
                 return Some(failure);
             }
             if volume.condition() == VolumeCondition::Missing {
@@ -212,7 +214,7 @@ impl Operation {
             return None;
         }
 
-        let destination = pass.node(&self.state.node_id)?;
+        let destination = pass.node(self.state.node_id())?;
         let host = destination.hostname().to_owned();
         if self.states().any(|state| state.stage() == VolumeStage::Finished) {
             // Such a copy would lack the writes that the tasks have made since.
@@ -229,29 +231,29 @@ impl Operation {
     fn check_deadline(&self, pass: &Pass<'_>, wakeup: &mut WakeupTime) -> Step {
         // Each progress report updates the volume, and thereby extends the deadline.
         let reports = self.volumes.iter().filter_map(|v| v.meta.as_ref()?.updated_at.as_ref());
-        let reported_at = reports.map(to_nanos).max().unwrap_or(pass.now);
+        let reported_at = reports.map(UnixTime::from).max().unwrap_or(pass.now);
         let kind = self.state.kind();
         let timeout = if kind == Kind::Backup { BACKUP_STALL_TIMEOUT } else { STALL_TIMEOUT };
-        let mut deadline = reported_at.saturating_add(nanos(timeout));
+        let mut deadline = reported_at + timeout;
 
         // A destination that keeps reporting without finishing must not keep the tasks stopped.
         if kind == Kind::Move
             && let Some(since) = &self.state.phase_changed_at
         {
-            deadline = deadline.min(to_nanos(since).saturating_add(nanos(MAX_MOVE_DOWNTIME)));
+            deadline = deadline.min(UnixTime::from(since) + MAX_MOVE_DOWNTIME);
         }
 
         // The node cannot continue while the tasks are still using their stop grace period.
         let stopping = self.volumes.iter().flat_map(|volume| replace::current_users(pass, volume));
-        let stop_time = stopping.map(|task| stop_timeout(&task)).max().unwrap_or(0);
-        deadline = deadline.saturating_add(stop_time);
+        let stop_time = stopping.map(|task| stop_timeout(&task)).max().unwrap_or_default();
+        deadline += stop_time;
 
         if deadline > pass.now {
             wakeup.request_at(deadline);
             return Step::Continue;
         }
 
-        Step::Fail(Failure::TimedOut { host: hostname(pass, &self.state.node_id).to_owned() })
+        Step::Fail(Failure::TimedOut { host: hostname(pass, self.state.node_id()).to_owned() })
     }
 
     /// Creates the tasks for the new copy, and decides whether the tasks on the current copy can be stopped.
@@ -291,7 +293,7 @@ impl Operation {
     ) -> Result<bool, Failure> {
         let mut are_prepared = true;
         for volume in &self.volumes {
-            for task in pass.tasks_of_volume(&volume.id).filter(|task| is_live(task)) {
+            for task in pass.tasks_of_volume(volume.id()).filter(|task| is_live(task)) {
                 if uses_staged_copy(task, volume) {
                     are_prepared &= task.status.as_ref().is_some_and(|s| s.awaiting_volumes);
                 } else if let Some(successor) = replace::successor(pass, task, volume) {
@@ -314,9 +316,8 @@ impl Operation {
             return Ok(successor.state() != TaskState::New);
         }
 
-        let started_at = self.state.started_at.as_ref().map_or(0, to_nanos);
-        let deadline =
-            pass.created_at(successor).max(started_at).saturating_add(nanos(ASSIGN_TIMEOUT));
+        let started_at = self.state.started_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+        let deadline = pass.created_at(successor).max(started_at) + ASSIGN_TIMEOUT;
         if deadline > pass.now {
             wakeup.request_at(deadline);
             return Ok(false);
@@ -328,8 +329,8 @@ impl Operation {
 }
 
 /// Returns a failure if the node is down or was removed.
-fn node_loss(pass: &Pass<'_>, node_id: &str, host: &str) -> Option<Failure> {
-    match pass.node(node_id) {
+fn node_loss(node: Option<&Node>, host: &str) -> Option<Failure> {
+    match node {
         None => Some(Failure::NodeRemoved { host: host.to_owned() }),
         Some(node) if node.is_down() => Some(Failure::NodeDown { host: host.to_owned() }),
         Some(_) => None,
@@ -339,7 +340,7 @@ fn node_loss(pass: &Pass<'_>, node_id: &str, host: &str) -> Option<Failure> {
 /// Returns whether there is no task on the current copy to wait for. A node that is down or was
 /// removed would never report that its tasks have stopped.
 fn is_unused(pass: &Pass<'_>, volume: &Volume) -> bool {
-    let is_node_lost = pass.node(&volume.node_id).is_none_or(|node| node.is_down());
+    let is_node_lost = pass.owner_of(volume).is_none_or(|node| node.is_down());
     is_node_lost || replace::current_users(pass, volume).is_empty()
 }
 
@@ -348,20 +349,20 @@ fn is_unused(pass: &Pass<'_>, volume: &Volume) -> bool {
 /// with one that cannot start.
 fn successor_failure(pass: &Pass<'_>, volume: &Volume) -> Option<Failure> {
     let has_live_task = pass
-        .tasks_of_volume(&volume.id)
+        .tasks_of_volume(volume.id())
         .any(|task| is_live(task) && uses_current_copy(task, volume));
     if !has_live_task {
         return None;
     }
 
     let failed = pass
-        .tasks_of_volume(&volume.id)
+        .tasks_of_volume(volume.id())
         .find(|task| uses_staged_copy(task, volume) && exited_unexpectedly(task))?;
     let status = failed.status.as_ref()?;
     let error = if status.err.is_empty() { &status.message } else { &status.err };
     Some(Failure::SuccessorFailed {
         task: failed.slot_name(),
-        host: hostname(pass, &failed.node_id).to_owned(),
+        host: pass.node_of(failed).map_or(&*failed.node_id, Node::hostname).to_owned(),
         error: error.clone(),
     })
 }
@@ -371,7 +372,7 @@ fn finalize(pass: &mut Pass<'_>, volume: &mut Volume) {
     let Some(operation) = &mut volume.operation else { return };
     if operation.phase() != VolumePhase::Finalizing {
         operation.set_phase(VolumePhase::Finalizing);
-        operation.phase_changed_at = Some(from_nanos(pass.now));
+        operation.phase_changed_at = Some(pass.now.into());
     }
 
     let noun = operation.kind().noun();
@@ -390,7 +391,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
                 copies::expire_superseded(volume);
             }
             volume.retire_current_copy(pass.now);
-            set_owner(pass, volume, &operation.node_id);
+            set_owner(pass, volume, operation.node_id());
             volume.generation = operation.generation;
             volume.set_condition(VolumeCondition::Present);
         }
@@ -402,7 +403,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
         }
         Kind::Verify => {
             let status = volume.backup.get_or_insert_default();
-            status.verified_at = Some(from_nanos(pass.now));
+            status.verified_at = Some(pass.now.into());
             status.verify_error.clear();
         }
     }
@@ -410,7 +411,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
     volume.end_operation(VolumePhase::Succeeded, "", pass.now);
 }
 
-fn fail(volume: &mut Volume, error: &str, now: i64) {
+fn fail(volume: &mut Volume, error: &str, now: UnixTime) {
     match volume.operation.as_ref().map(VolumeOperation::kind) {
         Some(Kind::Backup) => error.clone_into(&mut volume.backup.get_or_insert_default().error),
         Some(Kind::Verify) => {

@@ -1,7 +1,8 @@
 //! Stopping and replacing tasks on behalf of a volume. The tasks have not failed, so their restart policy does not apply.
 
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{Task, TaskState, Volume};
 
 use super::site::restart_node;
@@ -15,11 +16,9 @@ use crate::slot::{exited_unexpectedly, siblings};
 
 /// Returns the tasks that may have the volume's current copy mounted, bound or not, oldest first.
 pub(super) fn current_users(pass: &Pass<'_>, volume: &Volume) -> Vec<Task> {
-    if volume.node_id.is_empty() {
-        return Vec::new();
-    }
+    let Some(node_id) = volume.node_id() else { return Vec::new() };
 
-    let assigned = pass.tasks_of_node(&volume.node_id).filter(|task| task.occupies_node());
+    let assigned = pass.tasks_of_node(node_id).filter(|task| task.occupies_node());
     oldest_first(pass, assigned.filter(|task| mounts_current_copy(pass, task, volume)))
 }
 
@@ -30,7 +29,7 @@ fn mounts_current_copy(pass: &Pass<'_>, task: &Task, volume: &Volume) -> bool {
         return generation == volume.generation;
     }
 
-    let Some(service) = pass.service(&task.service_id) else { return false };
+    let Some(service) = pass.service(task.service_id()) else { return false };
     mounted_names(service, task).any(|name| name == volume.name())
 }
 
@@ -47,13 +46,13 @@ pub(super) fn restart(pass: &mut Pass<'_>, task: &Task, reason: &str) {
 
 /// Like [`restart`], but the replacement has the spec of `template`.
 fn restart_from(pass: &mut Pass<'_>, task: &Task, template: &Task, reason: &str) {
-    if !pass.task(&task.id).is_some_and(is_live) {
+    if !pass.task(task.id()).is_some_and(is_live) {
         return;
     }
 
-    pass.edit_task(&task.id, |task| reason.clone_into(&mut task.eviction_reason));
-    pass.raise_desired_state(&task.id, TaskState::Shutdown);
-    pass.volumes.stopped_task_ids.insert(task.id.clone());
+    pass.edit_task(task.id(), |task| reason.clone_into(&mut task.eviction_reason));
+    pass.raise_desired_state(task.id(), TaskState::Shutdown);
+    pass.volumes.stopped_task_ids.insert(task.id().to_owned());
 
     if !siblings(pass, task).any(is_live) {
         create_replacement(pass, template);
@@ -61,9 +60,9 @@ fn restart_from(pass: &mut Pass<'_>, task: &Task, template: &Task, reason: &str)
 }
 
 fn create_replacement(pass: &mut Pass<'_>, old: &Task) {
-    let Some(service) = pass.service(&old.service_id).cloned() else { return };
+    let Some(service) = pass.service(old.service_id()).cloned() else { return };
     // A restart delay that has not elapsed still applies.
-    let start_after = old.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now);
+    let start_after = old.start_after.as_ref().map(UnixTime::from).filter(|time| *time > pass.now);
     replace_task(pass, &service, old, TaskState::Ready, start_after);
 }
 
@@ -80,12 +79,12 @@ pub(super) fn successor<'d>(
 /// is replaced only when it is stopped, because it would run twice if it completed in the meantime.
 pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
     let users = pass
-        .tasks_of_volume(&volume.id)
+        .tasks_of_volume(volume.id())
         .filter(|task| is_live(task) && uses_current_copy(task, volume));
 
     // If a slot has two tasks, as during an update, the successor gets the spec of the newer one.
     for task in oldest_first(pass, users).iter().rev() {
-        let is_job = pass.service(&task.service_id).is_some_and(|service| service.is_job());
+        let is_job = pass.service(task.service_id()).is_some_and(|service| service.is_job());
         if !is_job && successor(pass, task, volume).is_none() {
             create_replacement(pass, task);
         }
@@ -98,9 +97,9 @@ pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
 /// one. If the running task crashes, the slot would stay down until the data has been copied, and
 /// would then run again even if its restart policy forbids it. Removing the successor avoids both.
 pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Volume) {
-    let mut removed_ids: Vec<String> = Vec::new();
+    let mut removed_ids: Vec<IdBuf<Task>> = Vec::new();
 
-    for task in pass.tasks_of_volume(&volume.id) {
+    for task in pass.tasks_of_volume(volume.id()) {
         if !(task.should_run() && exited_unexpectedly(task) && uses_current_copy(task, volume)) {
             continue;
         }
@@ -124,7 +123,7 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
             continue;
         }
 
-        removed_ids.extend(live.iter().map(|successor| successor.id.clone()));
+        removed_ids.extend(live.iter().map(|successor| successor.id().to_owned()));
     }
 
     // A task that is only shut down stays in the history and would count as the slot's last run.
@@ -135,7 +134,7 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
 
 /// Replaces the tasks that are bound to a copy that is neither current nor being created, because the volume was abandoned
 /// or an operation ended without a commit.
-pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &str) {
+pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &Id<Volume>) {
     let volume = pass.volume(volume_id);
     let stale = pass.tasks_of_volume(volume_id).filter(|task| {
         let has_copy = volume.is_some_and(|volume| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{nanos, to_nanos};
+use swarm_api::time::UnixTime;
 use swarm_api::{Volume, VolumeOperation, VolumeOperationKind, VolumePhase};
 use swarm_throttle::Backoff;
 
@@ -21,7 +21,7 @@ pub(super) fn unsuccessful_moves(volume: &Volume) -> impl Iterator<Item = &Volum
 }
 
 /// Returns the earliest time of the next automatic move, if it is in the future.
-pub(super) fn retry_time(volume: &Volume, now: i64) -> Option<i64> {
+pub(super) fn retry_time(volume: &Volume, now: UnixTime) -> Option<UnixTime> {
     let last = unsuccessful_moves(volume).next()?;
     let failures = unsuccessful_moves(volume).take_while(|op| op.phase() == VolumePhase::Failed);
     let failures = u32::try_from(failures.count()).unwrap_or(u32::MAX);
@@ -30,7 +30,7 @@ pub(super) fn retry_time(volume: &Volume, now: i64) -> Option<i64> {
 }
 
 /// Returns the end of the period in which stopped tasks can restart on a paused or draining node, if it is in the future.
-pub(super) fn resume_deadline(volume: &Volume, now: i64) -> Option<i64> {
+pub(super) fn resume_deadline(volume: &Volume, now: UnixTime) -> Option<UnixTime> {
     let last = volume.history.last()?;
     match last.kind() {
         VolumeOperationKind::Move => retry_time(volume, now),
@@ -43,8 +43,8 @@ pub(super) fn resume_deadline(volume: &Volume, now: i64) -> Option<i64> {
 
 /// Returns the time at which `period` has elapsed since the operation ended, if it is in the future. An end time from a
 /// previous leader whose clock was far ahead is ignored.
-fn period_end(operation: &VolumeOperation, period: Duration, now: i64) -> Option<i64> {
-    let ended_at = to_nanos(operation.phase_changed_at.as_ref()?);
-    let is_recent = ended_at.abs_diff(now) < nanos(period).unsigned_abs();
-    is_recent.then(|| ended_at.saturating_add(nanos(period)))
+fn period_end(operation: &VolumeOperation, period: Duration, now: UnixTime) -> Option<UnixTime> {
+    let ended_at = UnixTime::from(operation.phase_changed_at.as_ref()?);
+    let is_recent = now - period < ended_at && ended_at < now + period;
+    is_recent.then(|| ended_at + period)
 }

@@ -1,7 +1,8 @@
 //! The node on which a task's volumes require it to run.
 
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
-use swarm_api::time::to_nanos;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Node, NodeAvailability, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind,
     VolumePhase, VolumeStage,
@@ -20,7 +21,7 @@ pub(crate) enum Site {
     /// None of the volumes has a copy yet.
     Anywhere,
     /// The task must run on this node.
-    Node(String),
+    Node(IdBuf<Node>),
     /// The volumes must move, for this reason.
     AnotherNode(String),
     /// The task cannot be placed, for this reason.
@@ -34,7 +35,7 @@ pub(crate) fn find_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) -
         return Site::Unavailable(reason);
     }
 
-    let mut nodes = volumes.iter().map(|volume| next_copy(volume).0).filter(|id| !id.is_empty());
+    let mut nodes = volumes.iter().filter_map(|volume| next_copy(volume).0);
     let Some(node_id) = nodes.next() else { return Site::Anywhere };
     let is_one_node = nodes.all(|other| other == node_id);
 
@@ -57,7 +58,7 @@ pub(crate) fn find_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) -
 
 /// Returns the reason that a task with `spec` cannot run where the current copies of `volumes` are.
 pub(super) fn move_cause(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) -> Option<String> {
-    let mut placed = volumes.iter().filter(|volume| !volume.node_id.is_empty());
+    let mut placed = volumes.iter().filter(|volume| volume.node_id().is_some());
     let first = placed.next()?;
     if let Some(other) = placed.find(|other| other.node_id != first.node_id) {
         return Some(format!(
@@ -67,7 +68,7 @@ pub(super) fn move_cause(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) 
         ));
     }
 
-    let owner = pass.node(&first.node_id)?;
+    let owner = pass.owner_of(first)?;
     if owner.availability() == NodeAvailability::Drain {
         return Some(format!("node {} is draining", owner.hostname()));
     }
@@ -90,7 +91,7 @@ pub(crate) fn fence_reason(pass: &Pass<'_>, service: &Service, task: &Task) -> O
         let Some(operation) = &volume.operation else { continue };
 
         // A global task that is preassigned to another node never mounts the fenced copy.
-        let may_use_copy = task.node_id.is_empty() || task.node_id == volume.node_id;
+        let may_use_copy = task.node_id().is_none() || task.node_id == volume.node_id;
         if operation.phase() == VolumePhase::Finalizing && may_use_copy {
             return Some(waiting_message(volume, operation));
         }
@@ -105,14 +106,14 @@ pub(crate) fn resume_node(
     service: &Service,
     task: &Task,
     volumes: &[&Volume],
-) -> Option<String> {
+) -> Option<IdBuf<Node>> {
     let owner = common_owner(pass, task, volumes)?;
     if owner.availability() == NodeAvailability::Active {
         return None;
     }
 
     // A drain would immediately stop a job task or a task that waits for its restart delay.
-    let is_delayed = task.start_after.as_ref().is_some_and(|time| to_nanos(time) > pass.now);
+    let is_delayed = task.start_after.as_ref().is_some_and(|time| UnixTime::from(time) > pass.now);
     if service.is_job() || is_delayed {
         return None;
     }
@@ -120,12 +121,16 @@ pub(crate) fn resume_node(
     let has_operation_just_ended = volumes.iter().all(|v| replacing_operation(v).is_none())
         && volumes.iter().any(|volume| resume_deadline(volume, pass.now).is_some());
     let should_resume = has_operation_just_ended && !siblings(pass, task).any(is_live);
-    should_resume.then(|| owner.id.clone())
+    should_resume.then(|| owner.id().to_owned())
 }
 
 /// Returns the node on which the task can run with the current copies of `volumes` while a move or restore is still
 /// copying data. Once the data has been copied, the commit is imminent and the task waits for it instead.
-pub(super) fn restart_node(pass: &Pass<'_>, task: &Task, volumes: &[&Volume]) -> Option<String> {
+pub(super) fn restart_node(
+    pass: &Pass<'_>,
+    task: &Task,
+    volumes: &[&Volume],
+) -> Option<IdBuf<Node>> {
     let is_copying = volumes
         .iter()
         .filter_map(|volume| replacing_operation(volume))
@@ -135,13 +140,13 @@ pub(super) fn restart_node(pass: &Pass<'_>, task: &Task, volumes: &[&Volume]) ->
     }
 
     let owner = common_owner(pass, task, volumes)?;
-    owner.is_available().then(|| owner.id.clone())
+    owner.is_available().then(|| owner.id().to_owned())
 }
 
 /// Returns the node with the current copies of all `volumes`, if they are available and the
 /// task's placement allows that node.
 fn common_owner<'d>(pass: &'d Pass<'_>, task: &Task, volumes: &[&Volume]) -> Option<&'d Node> {
-    let owner = pass.node(&volumes.first()?.node_id)?;
+    let owner = pass.owner_of(volumes.first()?)?;
     let has_all_copies = volumes.iter().all(|volume| {
         volume.node_id == owner.id && unavailable_reason(pass.view, volume).is_none()
     });
@@ -154,7 +159,7 @@ pub(crate) fn pending_restart_node(
     pass: &Pass<'_>,
     task: &Task,
     volumes: &[&Volume],
-) -> Option<String> {
+) -> Option<IdBuf<Node>> {
     let node_id = restart_node(pass, task, volumes)?;
     let is_restart = task.start_after.is_some()
         && !siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
@@ -163,12 +168,12 @@ pub(crate) fn pending_restart_node(
 
 /// Describes where the task's volumes are, such as `volume db is on node w1`.
 pub(crate) fn describe(pass: &Pass<'_>, volumes: &[&Volume]) -> String {
-    let Some(volume) = volumes.iter().find(|volume| !next_copy(volume).0.is_empty()) else {
+    let Some((volume, node_id)) = volumes.iter().find_map(|v| Some((v, next_copy(v).0?))) else {
         return "the task's volumes have no node".to_owned();
     };
 
     let name = volume.name();
-    let host = hostname(pass, next_copy(volume).0);
+    let host = hostname(pass, node_id);
     match replacing_operation(volume).map(VolumeOperation::kind) {
         Some(VolumeOperationKind::Move) => format!("volume {name} is moving to node {host}"),
         Some(_) => format!("volume {name} is being restored on node {host}"),

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use swarm_api::{Node, Service, Task, TaskSpec, Volume};
+use swarm_api::{Node, Service, Task, TaskSpec};
 use swarm_scheduler::matches_placement;
 
 use crate::pass::Pass;
@@ -25,15 +25,13 @@ pub(crate) fn data_node<'d>(
     slot: u64,
     name: &str,
 ) -> Option<&'d Node> {
-    let users = pass.tasks_of_service(&service.id).filter(|task| {
-        task.slot == slot
-            && used_unmanaged(service, task, name)
-            && pass.node(&task.node_id).is_some()
+    let users = pass.tasks_of_service(service.id()).filter(|task| {
+        task.slot == slot && used_unmanaged(service, task, name) && pass.node_of(task).is_some()
     });
 
     // A task that was only prepared has created an empty volume, so prefer one that has run.
     match users.max_by_key(|task| (task.running_since.is_some(), pass.creation_order(task))) {
-        Some(latest) => pass.node(&latest.node_id),
+        Some(latest) => pass.node_of(latest),
         None => inventory_node(pass, spec, name),
     }
 }
@@ -45,7 +43,7 @@ pub(crate) fn has_unmanaged_data(
     spec: &TaskSpec,
     name: &str,
 ) -> bool {
-    pass.tasks_of_service(&service.id).any(|task| used_unmanaged(service, task, name))
+    pass.tasks_of_service(service.id()).any(|task| used_unmanaged(service, task, name))
         || inventory_node(pass, spec, name).is_some()
 }
 
@@ -59,7 +57,8 @@ fn used_unmanaged(service: &Service, task: &Task, name: &str) -> bool {
 /// Returns the node with the largest unmanaged volume `name` among those that `spec` allows, preferring available nodes.
 fn inventory_node<'d>(pass: &'d Pass<'_>, spec: &TaskSpec, name: &str) -> Option<&'d Node> {
     let candidates = pass.local_volumes(name).into_iter().filter(|(node, local)| {
-        let is_managed = pass.view.get_including_deleted::<Volume>(&local.volume_id).is_some();
+        let is_managed =
+            local.volume_id().is_some_and(|id| pass.view.get_including_deleted(id).is_some());
         !local.external && !is_managed && matches_placement(node, spec)
     });
     let best =

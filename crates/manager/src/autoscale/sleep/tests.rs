@@ -1,5 +1,6 @@
+use swarm_api::id::Id;
 use swarm_api::service_spec::Mode;
-use swarm_api::time::to_proto;
+use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
     Autoscale, HttpRoute, HttpTraffic, Node, NodeState, ReplicatedMode, ServiceSpec, UpdateState,
 };
@@ -28,7 +29,7 @@ impl Leader {
         });
         let mut service = Service { id: "web".into(), spec, ..Service::default() };
         edit(&mut service);
-        let result = store.transact(0, |tx| {
+        let result = store.transact(UnixTime::EPOCH, |tx| {
             for id in ["a", "b"] {
                 let mut node = Node { id: id.into(), ..Node::default() };
                 node.status.get_or_insert_default().set_state(NodeState::NodeReady);
@@ -51,17 +52,21 @@ impl Leader {
         for _ in 0..seconds {
             tokio::time::advance(SECOND).await;
             for node_id in nodes {
-                let report =
-                    TrafficReport { node_id, session_id: "s", period: SECOND, entries: &entries };
+                let report = TrafficReport {
+                    node_id: Id::new(node_id),
+                    session_id: "s",
+                    period: SECOND,
+                    entries: &entries,
+                };
                 self.traffic.add_report(&self.store.view(), &report);
             }
-            self.tracker.check(&self.store, &self.traffic, 0).await.unwrap();
+            self.tracker.check(&self.store, &self.traffic, UnixTime::EPOCH).await.unwrap();
         }
         self.service().replicas().unwrap()
     }
 
     fn service(&self) -> Service {
-        self.store.view().get::<Service>("web").cloned().unwrap()
+        self.store.view().get::<Service>(Id::new("web")).cloned().unwrap()
     }
 }
 
@@ -111,7 +116,7 @@ async fn repeated_wake_commits_once() {
     assert_eq!(leader.run(10, &["a", "b"], 0).await, 0);
     let (service, version) = (leader.service(), leader.store.view().version());
     for _ in 0..3 {
-        wake(&leader.store, &service, 0).await.unwrap();
+        wake(&leader.store, &service, UnixTime::EPOCH).await.unwrap();
     }
     assert_eq!(leader.service().replicas(), Some(1));
     assert_eq!(leader.store.view().version(), version + 1);

@@ -1,14 +1,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use swarm_api::time::to_proto;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{Annotations, Cluster, NodeSpec, NodeState, NodeStatus};
 use swarm_raft_store::Member;
 
 use super::*;
 
-const SECOND: i64 = 1_000_000_000;
-const REPLACE_AFTER_NANOS: i64 = 600 * SECOND;
+const START: UnixTime = UnixTime::EPOCH;
+const SECOND: Duration = Duration::from_secs(1);
+const REPLACE_AFTER: Duration = Duration::from_secs(600);
 
 fn node(id: &str, role: NodeRole, is_spare: bool) -> Node {
     let labels = if is_spare {
@@ -36,7 +38,7 @@ fn members(count: usize, down: &[&str]) -> Vec<MemberState> {
             reachable: !down.contains(&node_id.as_str()),
             is_voter: true,
             is_leader: n == 1,
-            member: Member { raft_id: n as u64, node_id, addr: String::new() },
+            member: Member { raft_id: n as u64, node_id: IdBuf::new(node_id), addr: String::new() },
         }
     };
     (1..=count).map(state).collect()
@@ -48,7 +50,7 @@ async fn store(target: u64, nodes: &[Node]) -> Store {
     let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
     let spec = ClusterSpec { annotations, target_manager_count: target, ..ClusterSpec::default() };
     let cluster = Cluster { id: "c1".into(), spec: Some(spec), ..Cluster::default() };
-    let result = store.transact(0, |tx| {
+    let result = store.transact(UnixTime::EPOCH, |tx| {
         tx.create(cluster.clone())?;
         nodes.iter().try_for_each(|node| tx.create(node.clone()))
     });
@@ -61,11 +63,11 @@ fn with_three_managers(workers: &[Node]) -> Vec<Node> {
     managers.into_iter().chain(workers.iter().cloned()).collect()
 }
 
-/// Returns the role change after `members` have been unchanged for `elapsed` nanoseconds.
-fn change_after(view: &View, members: &[MemberState], elapsed: i64) -> Option<RoleChange> {
+/// Returns the role change after `members` have been unchanged for `elapsed`.
+fn change_after(view: &View, members: &[MemberState], elapsed: Duration) -> Option<RoleChange> {
     let mut outages = Outages::default();
-    outages.update(members, 7);
-    next_role_change(view, members, &outages, 7 + elapsed)
+    outages.update(members, UnixTime::from_nanos(7));
+    next_role_change(view, members, &outages, UnixTime::from_nanos(7) + elapsed)
 }
 
 #[tokio::test]
@@ -75,13 +77,13 @@ async fn promotes_spare_after_threshold_only_if_enabled() {
     let one_down = members(3, &["m3"]);
     let enabled = store(3, &nodes).await.view();
     assert_eq!(
-        change_after(&enabled, &one_down, REPLACE_AFTER_NANOS),
-        Some(RoleChange::Promote("w2".into()))
+        change_after(&enabled, &one_down, REPLACE_AFTER),
+        Some(RoleChange::Promote(IdBuf::new("w2")))
     );
-    assert_eq!(change_after(&enabled, &one_down, REPLACE_AFTER_NANOS - 1), None);
-    assert_eq!(change_after(&enabled, &members(3, &[]), REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&enabled, &one_down, REPLACE_AFTER - Duration::from_nanos(1)), None);
+    assert_eq!(change_after(&enabled, &members(3, &[]), REPLACE_AFTER), None);
     let disabled = store(0, &nodes).await.view();
-    assert_eq!(change_after(&disabled, &one_down, REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&disabled, &one_down, REPLACE_AFTER), None);
 }
 
 #[tokio::test]
@@ -90,8 +92,8 @@ async fn demotes_unreachable_manager_once_spare_is_reachable() {
     nodes.push(node("m4", NodeRole::Manager, true));
     let view = store(3, &nodes).await.view();
     assert_eq!(
-        change_after(&view, &members(4, &["m3"]), REPLACE_AFTER_NANOS),
-        Some(RoleChange::Demote("m3".into()))
+        change_after(&view, &members(4, &["m3"]), REPLACE_AFTER),
+        Some(RoleChange::Demote(IdBuf::new("m3")))
     );
 }
 
@@ -104,43 +106,46 @@ async fn waits_for_quorum_spare_and_pending_changes() {
     let mut drained = node("w2", NodeRole::Worker, true);
     drained.spec.as_mut().unwrap().set_availability(NodeAvailability::Drain);
     let view = store(3, &with_three_managers(&[down, drained])).await.view();
-    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER), None);
     let mut promoting = node("w1", NodeRole::Worker, true);
     promoting.spec.as_mut().unwrap().set_desired_role(NodeRole::Manager);
     let spare = node("w2", NodeRole::Worker, true);
     let view = store(3, &with_three_managers(&[promoting, spare])).await.view();
-    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER), None);
     // Promoted, but not a voter yet.
     let view = store(3, &with_three_managers(&[node("m4", NodeRole::Manager, true)])).await.view();
-    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&view, &one_down, REPLACE_AFTER), None);
     // With two of four managers down, demoting one leaves a quorum of two out of three. With three down, no demotion
     // restores quorum.
     let mut nodes = with_three_managers(&[]);
     nodes.push(node("m4", NodeRole::Manager, false));
     let view = store(2, &nodes).await.view();
-    let role_change = change_after(&view, &members(4, &["m3", "m4"]), REPLACE_AFTER_NANOS);
-    assert_eq!(role_change, Some(RoleChange::Demote("m3".into())));
+    let role_change = change_after(&view, &members(4, &["m3", "m4"]), REPLACE_AFTER);
+    assert_eq!(role_change, Some(RoleChange::Demote(IdBuf::new("m3"))));
     let view = store(1, &nodes).await.view();
-    assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), REPLACE_AFTER_NANOS), None);
+    assert_eq!(change_after(&view, &members(4, &["m2", "m3", "m4"]), REPLACE_AFTER), None);
 }
 
 #[test]
 fn recovery_resets_outage_timer() {
     let mut outages = Outages::default();
-    outages.update(&members(3, &["m2", "m3"]), 0);
-    outages.update(&members(3, &["m3"]), SECOND);
-    outages.update(&members(3, &["m2", "m3"]), 2 * SECOND);
-    assert_eq!(outages.unreachable_for(REPLACE_AFTER_NANOS, DEFAULT_REPLACE_AFTER), ["m3"]);
+    outages.update(&members(3, &["m2", "m3"]), START);
+    outages.update(&members(3, &["m3"]), START + SECOND);
+    outages.update(&members(3, &["m2", "m3"]), START + 2 * SECOND);
     assert_eq!(
-        outages.unreachable_for(REPLACE_AFTER_NANOS + 2 * SECOND, DEFAULT_REPLACE_AFTER),
-        ["m3", "m2"]
+        outages.unreachable_for(START + REPLACE_AFTER, DEFAULT_REPLACE_AFTER),
+        ["m3"].map(Id::new)
+    );
+    assert_eq!(
+        outages.unreachable_for(START + REPLACE_AFTER + 2 * SECOND, DEFAULT_REPLACE_AFTER),
+        ["m3", "m2"].map(Id::new)
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn sets_desired_role_and_honors_configured_threshold() {
     let store = store(3, &with_three_managers(&[node("w1", NodeRole::Worker, true)])).await;
-    let change = store.transact(0, |tx| {
+    let change = store.transact(UnixTime::EPOCH, |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         let spec = cluster.spec.as_mut().unwrap();
         spec.manager_replace_after = Some(to_proto(Duration::from_secs(60)));
@@ -148,20 +153,21 @@ async fn sets_desired_role_and_honors_configured_threshold() {
     });
     change.await.map_err(|e: StoreError| e).unwrap();
     let controller = StandbyController::new(store.clone(), Managers::Standalone, Clock::system());
-    controller.apply(&RoleChange::Promote("w1".into())).await.unwrap();
-    let desired_role =
-        |id: &str| store.view().get::<Node>(id).unwrap().spec.as_ref().unwrap().desired_role();
+    controller.apply(&RoleChange::Promote(IdBuf::new("w1"))).await.unwrap();
+    let desired_role = |id: &str| {
+        store.view().get::<Node>(Id::new(id)).unwrap().spec.as_ref().unwrap().desired_role()
+    };
     assert_eq!(desired_role("w1"), NodeRole::Manager);
     // Use a fake clock to cross the 60 s threshold.
     let time = Arc::new(AtomicI64::new(0));
     let one_down = members(3, &["m3"]);
     let mut outages = Outages::default();
-    outages.update(&one_down, time.load(Ordering::Relaxed));
-    controller.apply(&RoleChange::Demote("w1".into())).await.unwrap();
-    time.store(59 * SECOND, Ordering::Relaxed);
-    let now = || time.load(Ordering::Relaxed);
+    outages.update(&one_down, UnixTime::from_nanos(time.load(Ordering::Relaxed)));
+    controller.apply(&RoleChange::Demote(IdBuf::new("w1"))).await.unwrap();
+    time.store((START + 59 * SECOND).as_nanos(), Ordering::Relaxed);
+    let now = || UnixTime::from_nanos(time.load(Ordering::Relaxed));
     assert_eq!(next_role_change(&store.view(), &one_down, &outages, now()), None);
-    time.store(60 * SECOND, Ordering::Relaxed);
+    time.store((START + 60 * SECOND).as_nanos(), Ordering::Relaxed);
     let role_change = next_role_change(&store.view(), &one_down, &outages, now());
-    assert_eq!(role_change, Some(RoleChange::Promote("w1".into())));
+    assert_eq!(role_change, Some(RoleChange::Promote(IdBuf::new("w1"))));
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::id::Id;
+
 use super::*;
 
 /// Waits until every host's Raft membership contains the current address of every host.
@@ -41,7 +43,8 @@ async fn follower_address_change_reaches_all_managers() {
     // The address that agents receive is updated too.
     let store_updated = async || {
         let view = first.manager.store().view();
-        let status = view.get::<Node>(&third.node_id()).and_then(|n| n.manager_status.clone());
+        let status =
+            view.get::<Node>(Id::new(&third.node_id())).and_then(|n| n.manager_status.clone());
         let addr = status.map(|s| s.addr).unwrap_or_default();
         if addr == third.addr.to_string() { Ok(()) } else { Err(addr) }
     };

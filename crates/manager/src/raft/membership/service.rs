@@ -5,6 +5,7 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::quorum::check_removal;
 use swarm_access::managers::quorum::desired_workers;
+use swarm_api::id::{Id, IdBuf};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Member, Store};
 use swarm_rpc::prelude::*;
@@ -27,7 +28,7 @@ impl MembershipService {
 
     async fn join(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         request: RaftJoinRequest,
     ) -> Result<RaftJoinResponse, ApiError> {
         self.managers.read_barrier().await?;
@@ -47,20 +48,20 @@ impl MembershipService {
         }
 
         let member =
-            Member { raft_id: request.raft_id, node_id: node_id.into(), addr: request.addr };
+            Member { raft_id: request.raft_id, node_id: IdBuf::new(node_id), addr: request.addr };
         // If the replica lost its log and has a new Raft ID, this removes its old member first.
         self.managers.add_member(member.clone()).await?;
         store_manager_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
 
         let members = self.managers.members().into_iter().map(|m| RaftMember {
             raft_id: m.member.raft_id,
-            node_id: m.member.node_id,
+            node_id: m.member.node_id.into(),
             addr: m.member.addr,
         });
         Ok(RaftJoinResponse { raft_id: member.raft_id, members: members.collect() })
     }
 
-    async fn leave(&self, node_id: &str) -> Result<(), ApiError> {
+    async fn leave(&self, node_id: &Id<Node>) -> Result<(), ApiError> {
         self.managers.read_barrier().await?;
         let members = self.managers.members();
         check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
@@ -83,11 +84,11 @@ impl MembershipService {
     /// Applies `edit` to the node and sets its desired role to worker.
     async fn set_desired_worker(
         &self,
-        node_id: &str,
+        node_id: &Id<Node>,
         edit: impl Fn(&mut Node) + Sync,
     ) -> Result<(), ApiError> {
         self.store
-            .transact(self.clock.now_nanos(), |tx| {
+            .transact(self.clock.now(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else {
                     return Ok(());
                 };
@@ -113,12 +114,18 @@ impl raft_membership_server::RaftMembership for MembershipService {
         request: Request<RaftLeaveRequest>,
     ) -> Result<Response<RaftLeaveResponse>, Status> {
         let requested_node_id = request.get_ref().node_id.clone();
-        let node_id =
-            if requested_node_id.is_empty() { calling_node(&request)? } else { requested_node_id };
+        let node_id = if requested_node_id.is_empty() {
+            calling_node(&request)?
+        } else {
+            IdBuf::new(requested_node_id)
+        };
 
         swarm_rpc::audit::set_object(&request, |_| {
             let view = self.store.view();
-            format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))
+            format!(
+                "manager {}",
+                view.get::<Node>(&node_id).map_or(node_id.as_str(), Node::hostname)
+            )
         });
 
         Self::leave(self, &node_id).await?;

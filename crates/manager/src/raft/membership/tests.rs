@@ -1,4 +1,6 @@
 use swarm_api::NodeSpec;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_raft_store::StoreError;
 
 use super::*;
@@ -17,7 +19,7 @@ async fn roles_converge_to_desired_roles() {
         node("down", NodeRole::Manager, NodeRole::Worker),
     ];
     store
-        .transact(0, |tx| {
+        .transact(UnixTime::EPOCH, |tx| {
             for node in &nodes {
                 tx.create(node.clone())?;
             }
@@ -26,13 +28,13 @@ async fn roles_converge_to_desired_roles() {
         .await
         .unwrap();
     let manager =
-        RoleManager::new(store.clone(), Managers::Standalone, Clock::system(), "self".into());
+        RoleManager::new(store.clone(), Managers::Standalone, Clock::system(), IdBuf::new("self"));
     for (id, role) in manager.inputs(&store.view()).into_inputs() {
         manager.run(&id, role).await.unwrap();
     }
     let view = store.view();
-    assert_eq!(view.get::<Node>("up").unwrap().role(), NodeRole::Manager);
-    let down = view.get::<Node>("down").unwrap();
+    assert_eq!(view.get::<Node>(Id::new("up")).unwrap().role(), NodeRole::Manager);
+    let down = view.get::<Node>(Id::new("down")).unwrap();
     assert_eq!((down.role(), down.was_manager), (NodeRole::Worker, true));
 }
 
@@ -43,11 +45,13 @@ async fn skips_address_of_concurrently_demoted_node() {
         node("manager", NodeRole::Manager, NodeRole::Manager),
         node("demoted", NodeRole::Worker, NodeRole::Worker),
     ];
-    let result = store.transact(0, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
+    let result = store
+        .transact(UnixTime::EPOCH, |tx| nodes.iter().try_for_each(|node| tx.create(node.clone())));
     result.await.unwrap();
-    let member = |node: Node| Member { raft_id: 1, node_id: node.id, addr: "a:1".into() };
+    let member =
+        |node: Node| Member { raft_id: 1, node_id: IdBuf::new(node.id), addr: "a:1".into() };
     store_manager_addresses(&store, &Clock::system(), &nodes.map(member)).await.unwrap();
-    let has_status = |id| store.view().get::<Node>(id).unwrap().manager_status.is_some();
+    let has_status = |id| store.view().get::<Node>(Id::new(id)).unwrap().manager_status.is_some();
     assert_eq!(["manager", "demoted"].map(has_status), [true, false]);
 }
 

@@ -1,5 +1,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 use swarm_ca::{Credentials, Root};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{ArchiveMeta, Store, write_archive};
@@ -47,7 +49,7 @@ async fn view() -> View {
         operation: Some(VolumeOperation::default()),
         ..Volume::default()
     };
-    let result = store.transact(7_000_000_000, |tx| {
+    let result = store.transact(UnixTime::from_nanos(7_000_000_000), |tx| {
         tx.create(volume.clone())?;
         tx.create(cluster.clone())?;
         tx.create(secret.clone())?;
@@ -63,7 +65,8 @@ async fn view() -> View {
 async fn save_snapshot(dir: &Path) -> (std::path::PathBuf, RecoveryKey) {
     let (file, key) = (dir.join("saved"), RecoveryKey::generate().unwrap());
     let mut bytes = Vec::new();
-    let metadata = ArchiveMeta { term: 4, saved_at_ns: 9, ..ArchiveMeta::default() };
+    let metadata =
+        ArchiveMeta { term: 4, saved_at: UnixTime::from_nanos(9), ..ArchiveMeta::default() };
     let emit = |chunk: &[u8]| {
         bytes.extend_from_slice(chunk);
         Ok(())
@@ -100,8 +103,14 @@ async fn restores_snapshot_on_new_node() {
     let dir = tempfile::tempdir().unwrap();
     let (file, key) = save_snapshot(dir.path()).await;
     let recovered = RecoveredState::from_snapshot(&file, &key).unwrap();
-    assert_eq!((recovered.last_index(), recovered.term, recovered.saved_at_ns), (1, 4, Some(9)));
-    assert_eq!((recovered.cluster_id().as_str(), recovered.changed_at_ns()), ("c1", 7_000_000_000));
+    assert_eq!(
+        (recovered.last_index(), recovered.term, recovered.saved_at),
+        (1, 4, Some(UnixTime::from_nanos(9)))
+    );
+    assert_eq!(
+        (recovered.cluster_id().as_str(), recovered.changed_at()),
+        ("c1", UnixTime::from_nanos(7_000_000_000))
+    );
     assert_eq!((recovered.object_counts()["nodes"], recovered.object_counts()["secrets"]), (4, 1));
     let target = dir.path().join("new");
     let identity =
@@ -110,11 +119,14 @@ async fn restores_snapshot_on_new_node() {
     assert!(identity.not_after > now());
 
     let (manager, view) = start_manager(&target, identity).await;
-    let secret = view.get::<Secret>("s1").unwrap().spec.clone().unwrap();
+    let secret = view.get::<Secret>(Id::new("s1")).unwrap().spec.clone().unwrap();
     assert_eq!(secret.data, b"hidden");
-    assert_eq!(view.get::<Node>("n9").unwrap().hostname(), "new");
-    assert_eq!(view.get::<Volume>("v1").unwrap().history[0].phase(), VolumePhase::Canceled);
-    assert!(view.get::<Volume>("v1").unwrap().last_generation >= MIN_SKIPPED_GENERATIONS);
+    assert_eq!(view.get::<Node>(Id::new("n9")).unwrap().hostname(), "new");
+    assert_eq!(
+        view.get::<Volume>(Id::new("v1")).unwrap().history[0].phase(),
+        VolumePhase::Canceled
+    );
+    assert!(view.get::<Volume>(Id::new("v1")).unwrap().last_generation >= MIN_SKIPPED_GENERATIONS);
     let managers: Vec<&str> = view
         .all::<Node>()
         .filter(|n| n.role() == NodeRole::Manager)
@@ -122,10 +134,10 @@ async fn restores_snapshot_on_new_node() {
         .collect();
     assert_eq!(managers, ["n9"]);
     assert!(
-        view.get::<Node>("m2").unwrap().was_manager,
+        view.get::<Node>(Id::new("m2")).unwrap().was_manager,
         "old manager certificate should be rejected"
     );
-    assert!(!view.get::<Node>("w1").unwrap().was_manager);
+    assert!(!view.get::<Node>(Id::new("w1")).unwrap().was_manager);
     manager.shutdown().await;
     // The restored state can be recovered again, even after its certificates expire.
     let recovered = RecoveredState::from_dir(&target, &DATA_KEY.into()).unwrap();
@@ -160,9 +172,9 @@ async fn removed_node_cannot_become_manager() {
     let (file, key) = save_snapshot(dir.path()).await;
     let recovered = RecoveredState::from_snapshot(&file, &key).unwrap();
     assert!(
-        recovered.contains_node("m1")
-            && !recovered.contains_node("gone")
-            && !recovered.contains_node("other")
+        recovered.contains_node(Id::new("m1"))
+            && !recovered.contains_node(Id::new("gone"))
+            && !recovered.contains_node(Id::new("other"))
     );
     let result = restore(
         &recovered,
@@ -177,11 +189,11 @@ async fn removed_node_cannot_become_manager() {
 #[tokio::test]
 async fn recoveries_from_one_state_allocate_distinct_generations() {
     let saved = view().await;
-    let next_generation = |now: i64| {
+    let next_generation = |now: UnixTime| {
         let view = amend_view(&saved, now, |tx| skip_volume_generations(tx, now)).unwrap();
-        view.get::<Volume>("v1").cloned().unwrap().allocate_generation()
+        view.get::<Volume>(Id::new("v1")).cloned().unwrap().allocate_generation()
     };
-    assert!(next_generation(0) > MIN_SKIPPED_GENERATIONS);
-    let (first, minute) = (unix_nanos(now()), 60_000_000_000);
+    assert!(next_generation(UnixTime::EPOCH) > MIN_SKIPPED_GENERATIONS);
+    let (first, minute) = (UnixTime::from(now()), Duration::from_secs(60));
     assert!(next_generation(first + minute) > next_generation(first) + MIN_SKIPPED_GENERATIONS);
 }

@@ -2,6 +2,7 @@
 
 use http_body_util::{BodyExt, Full};
 use swarm_access::authorize::{RequiredRole, required_role};
+use swarm_api::time::UnixTime;
 use swarm_ca::Caller;
 use tonic::body::Body;
 use tonic::codegen::{Bytes, http};
@@ -64,7 +65,7 @@ fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole]
 /// Adds a worker, a demoted manager, a removed node and a client for each role.
 async fn add_callers(manager: &Manager) {
     let store = manager.store();
-    let result = store.transact(0, |tx| {
+    let result = store.transact(UnixTime::EPOCH, |tx| {
         tx.create(Node { id: "w".into(), ..Node::default() })?;
         tx.create(Node { id: "demoted".into(), was_manager: true, ..Node::default() })?;
         let mut cluster = tx.view().cluster().cloned().unwrap();

@@ -68,7 +68,7 @@ async fn assert_only_missing(removed: &'static str) {
 async fn require_signatures(manager: &Manager) {
     let rule = TrustRule { prefix: "*".into(), keys: vec!["release".into()], ..Default::default() };
     let store = manager.store();
-    let write = store.transact(Clock::system().now_nanos(), |tx| {
+    let write = store.transact(Clock::system().now(), |tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         cluster.trust_policy.get_or_insert_default().rules.push(rule.clone());
         tx.update(cluster)

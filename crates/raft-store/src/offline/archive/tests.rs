@@ -1,3 +1,5 @@
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Secret, SecretSpec};
 
 use super::*;
@@ -15,15 +17,15 @@ async fn populated_view(secret_count: usize, secret_bytes: usize) -> View {
             ..Default::default()
         };
         let secret = Secret { id: format!("id{n}"), spec: Some(spec), ..Secret::default() };
-        let result = store.transact(1, |tx| tx.create(secret.clone())).await;
+        let result = store.transact(UnixTime::from_nanos(1), |tx| tx.create(secret.clone())).await;
         result.map_err(|e: StoreError| e).unwrap();
     }
     store.view()
 }
 
 fn test_meta() -> ArchiveMeta {
-    let member = Member { raft_id: 9, node_id: "m1".into(), addr: "m1:2377".into() };
-    ArchiveMeta { index: 0, term: 3, saved_at_ns: 77, members: vec![member] }
+    let member = Member { raft_id: 9, node_id: IdBuf::new("m1"), addr: "m1:2377".into() };
+    ArchiveMeta { index: 0, term: 3, saved_at: UnixTime::from_nanos(77), members: vec![member] }
 }
 
 fn archive_bytes(view: &View) -> Vec<u8> {

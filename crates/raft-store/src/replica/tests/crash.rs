@@ -6,6 +6,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
 
 use super::*;
 
@@ -73,12 +75,14 @@ async fn write_next(store: Store, writer: usize, n: u64) {
             None => tx.create(object),
         }
     };
-    let step = store.transact(1, |tx| {
+    let step = store.transact(UnixTime::from_nanos(1), |tx| {
         put_counter(tx, format!("w{writer}"))?;
         put_counter(tx, format!("twin{writer}"))?;
         tx.create(secret(&format!("w{writer}-{n}")))?;
         match n.checked_sub(20).map(|old| format!("id-w{writer}-{old}")) {
-            Some(old) if tx.view().get::<Secret>(&old).is_some() => tx.remove::<Secret>(&old),
+            Some(old) if tx.view().get::<Secret>(Id::new(&old)).is_some() => {
+                tx.remove::<Secret>(Id::new(&old))
+            }
             _ => Ok(()),
         }
     });

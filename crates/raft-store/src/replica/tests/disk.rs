@@ -1,5 +1,8 @@
 //! Storage tests: the openraft conformance suite, corruption handling and disk usage.
 
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
+
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
@@ -119,7 +122,7 @@ async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
                 None => tx.create(object),
             }
         };
-        replica.store().transact(1, put).await.unwrap();
+        replica.store().transact(UnixTime::from_nanos(1), put).await.unwrap();
     }
 }
 
@@ -185,7 +188,7 @@ async fn rejects_directory_of_another_node() {
     let group = cluster.start_group(1).await;
     cluster.stop(&group[0]).await;
     let mut other = test_config(cluster.dir.path(), 1);
-    other.node_id = "m2".into();
+    other.node_id = IdBuf::new("m2");
     let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: 1 });
     let error = Replica::open(other, transport).await.err().unwrap();
     assert!(error.to_string().contains("belongs to node m1, but this is node m2"), "{error}");

@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use swarm_api::time::UnixTime;
+
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use super::*;
@@ -54,7 +56,7 @@ async fn write_until_rejected(replica: &Replica, max_writes: u8) -> (u8, Option<
 async fn write_large(replica: &Replica, name: &str, size: usize) -> Result<(), StoreError> {
     let mut object = secret(name);
     object.spec.as_mut().unwrap().data = vec![7; size];
-    replica.store().transact(1, |tx| tx.create(object.clone())).await
+    replica.store().transact(UnixTime::from_nanos(1), |tx| tx.create(object.clone())).await
 }
 
 /// Waits until a new write is applied.

@@ -1,5 +1,8 @@
 //! Tests with three replicas in one process: failover, membership changes and catch-up.
 
+use swarm_api::id::Id;
+use swarm_api::time::UnixTime;
+
 use super::*;
 use crate::Lagged;
 
@@ -9,7 +12,7 @@ fn _assert_futures_are_send(replica: &Replica) {
     check(replica.bootstrap(1));
     check(replica.prepare_join(1));
     check(replica.add_member(member(1)));
-    check(replica.remove_member("m1"));
+    check(replica.remove_member(Id::new("m1")));
     check(replica.transfer_leadership());
     check(replica.read_barrier());
     check(replica.shutdown());
@@ -132,16 +135,16 @@ async fn rejects_quorum_loss_until_failed_member_is_removed() {
     cluster.stop(&group[2]).await;
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
     wait_until("the member is unreachable", has_unreachable).await;
-    let error = group[0].remove_member("m2").await.unwrap_err();
+    let error = group[0].remove_member(Id::new("m2")).await.unwrap_err();
     assert!(
         error.to_string().contains("after removal: 2 managers, quorum 2, reachable 1"),
         "{error}"
     );
-    group[0].remove_member("m3").await.unwrap();
-    group[0].remove_member("m2").await.unwrap();
-    let error = group[0].remove_member("m1").await.unwrap_err();
+    group[0].remove_member(Id::new("m3")).await.unwrap();
+    group[0].remove_member(Id::new("m2")).await.unwrap();
+    let error = group[0].remove_member(Id::new("m1")).await.unwrap_err();
     assert!(error.to_string().contains("the last manager"), "{error}");
-    let unknown = group[0].remove_member("m9").await.unwrap_err();
+    let unknown = group[0].remove_member(Id::new("m9")).await.unwrap_err();
     assert_eq!(unknown.to_string(), "manager m9 not found");
     assert_eq!(group[0].members().len(), 1);
     write_secret(&group[0], "alone").await.unwrap();
@@ -154,14 +157,14 @@ async fn rejects_quorum_loss_until_failed_member_is_removed() {
 async fn leader_transfers_leadership_before_removal() {
     let cluster = TestCluster::new();
     let group = cluster.start_group(3).await;
-    let error = group[0].remove_member("m1").await.unwrap_err();
+    let error = group[0].remove_member(Id::new("m1")).await.unwrap_err();
     let StoreError::NotLeader { leader: Some(successor) } = error else { panic!("{error}") };
     let successor = group.iter().find(|r| r.raft_id() == Some(successor.raft_id)).unwrap();
     wait_until("the successor is the leader", async || {
         successor.watch_leadership().borrow().is_leader
     })
     .await;
-    successor.remove_member("m1").await.unwrap();
+    successor.remove_member(Id::new("m1")).await.unwrap();
     assert_eq!(successor.members().len(), 2);
     write_secret(successor, "after").await.unwrap();
     for replica in &group {
@@ -200,7 +203,9 @@ async fn partitioned_leader_does_not_report_stale_conflicts() {
     let new_leader = wait_for_leader(&group[1..]).await;
     new_leader
         .store()
-        .transact::<_, StoreError>(1, |tx| tx.remove::<Secret>("id-s"))
+        .transact::<_, StoreError>(UnixTime::from_nanos(1), |tx| {
+            tx.remove::<Secret>(Id::new("id-s"))
+        })
         .await
         .unwrap();
     let error = write_secret(&group[0], "s").await.unwrap_err();
@@ -219,10 +224,18 @@ async fn request_is_deduplicated_across_leaders() {
     let cluster = TestCluster::new();
     let group = cluster.start_group(3).await;
     let create = |tx: &mut crate::Transaction| tx.create(secret("once"));
-    group[0].store().transact_idempotent(1, "r1", create).await.unwrap();
+    group[0]
+        .store()
+        .transact_idempotent(UnixTime::from_nanos(1), Some("r1"), create)
+        .await
+        .unwrap();
     cluster.stop(&group[0]).await;
     let new_leader = wait_for_leader(&group[1..]).await;
-    let error = new_leader.store().transact_idempotent(1, "r1", create).await.unwrap_err();
+    let error = new_leader
+        .store()
+        .transact_idempotent(UnixTime::from_nanos(1), Some("r1"), create)
+        .await
+        .unwrap_err();
     assert!(matches!(error, StoreError::DuplicateRequest { .. }), "{error}");
     for replica in &group[1..] {
         cluster.stop(replica).await;
@@ -239,7 +252,7 @@ async fn concurrent_transactions_are_serialized() {
         writers.spawn(async move {
             for n in 0..10 {
                 // Use the object count as a shared counter.
-                let next = store.transact(1, |tx| {
+                let next = store.transact(UnixTime::from_nanos(1), |tx| {
                     let count = tx.view().count::<Secret>();
                     tx.create(secret(&format!("n{count}"))).map(|()| count)
                 });
@@ -307,7 +320,9 @@ async fn only_one_conflicting_update_succeeds() {
     let mut writers = tokio::task::JoinSet::new();
     for _ in 0..8 {
         let (store, original) = (group[0].store(), original.clone());
-        writers.spawn(async move { store.transact(1, |tx| tx.update(original.clone())).await });
+        writers.spawn(async move {
+            store.transact(UnixTime::from_nanos(1), |tx| tx.update(original.clone())).await
+        });
     }
     let mut winners = 0;
     while let Some(result) = writers.join_next().await {
@@ -335,7 +350,7 @@ async fn concurrent_duplicate_requests_apply_once() {
             calls.spawn(async move {
                 let request = if n < 3 { request } else { format!("{request}-{n}") };
                 let create = |tx: &mut crate::Transaction| tx.create(secret(&name));
-                store.transact_idempotent(1, &request, create).await
+                store.transact_idempotent(UnixTime::from_nanos(1), Some(&request), create).await
             });
         }
         let results = calls.join_all().await;
@@ -360,13 +375,16 @@ async fn batched_writes_replicate_consistently_and_in_order() {
         writers.spawn(async move {
             for n in 0..10 {
                 let name = format!("{w}-{n}");
-                store.transact(n, |tx| tx.create(secret(&name))).await.unwrap();
+                store
+                    .transact(UnixTime::from_nanos(n), |tx| tx.create(secret(&name)))
+                    .await
+                    .unwrap();
                 let update = |tx: &mut crate::Transaction| {
                     let mut object = tx.view().by_name::<Secret>(&name).unwrap().clone();
                     object.spec.as_mut().unwrap().data = name.clone().into_bytes();
                     tx.update(object)
                 };
-                store.transact(n, update).await.unwrap();
+                store.transact(UnixTime::from_nanos(n), update).await.unwrap();
             }
         });
     }
@@ -413,16 +431,16 @@ async fn rejects_impersonated_and_removed_senders() {
         pre_vote: true,
     };
     let body = prost::Message::encode_to_vec(&call);
-    group[1].handle_rpc_from("m3", RaftRpc::Vote, &body).await.unwrap();
-    let forged = group[1].handle_rpc_from("m1", RaftRpc::Vote, &body).await.unwrap_err();
+    group[1].handle_rpc_from(Id::new("m3"), RaftRpc::Vote, &body).await.unwrap();
+    let forged = group[1].handle_rpc_from(Id::new("m1"), RaftRpc::Vote, &body).await.unwrap_err();
     assert_eq!(forged.to_string(), "node m1 attempted to impersonate manager m3");
 
-    group[0].remove_member("m3").await.unwrap();
+    group[0].remove_member(Id::new("m3")).await.unwrap();
     wait_until("the follower receives the removal", async || {
         group[1].watch_members().borrow().len() == 2
     })
     .await;
-    let stale = group[1].handle_rpc_from("m3", RaftRpc::Vote, &body).await.unwrap_err();
+    let stale = group[1].handle_rpc_from(Id::new("m3"), RaftRpc::Vote, &body).await.unwrap_err();
     assert_eq!(stale.to_string(), "node m3 was removed from the raft group");
     for replica in &group {
         cluster.stop(replica).await;

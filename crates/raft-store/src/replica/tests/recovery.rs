@@ -1,12 +1,15 @@
 //! Tests for offline recovery after a permanent loss of quorum.
 
+use swarm_api::id::IdBuf;
+use swarm_api::time::UnixTime;
+
 use super::*;
 use crate::{OfflineReplica, amend_view, create_group};
 
 async fn reopen(dir: &Path, node: &str) -> Replica {
     let mut config = test_config(dir, 1);
     config.dir = dir.to_owned();
-    config.node_id = node.into();
+    config.node_id = IdBuf::new(node);
     let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
     Replica::open(config, transport).await.unwrap()
 }
@@ -31,10 +34,11 @@ async fn recovers_new_group_from_last_manager() {
     assert!(offline.last_log_term >= 1 && offline.term >= offline.last_log_term);
 
     let amended =
-        amend_view(&offline.view, 1, |tx| tx.create(secret("found"))).map_err(|e: StoreError| e);
+        amend_view(&offline.view, UnixTime::from_nanos(1), |tx| tx.create(secret("found")))
+            .map_err(|e: StoreError| e);
     let amended = amended.unwrap();
     let dir = cluster.dir.path().join("new");
-    let sole_member = Member { raft_id: 77, node_id: "m3".into(), addr: "m3:2377".into() };
+    let sole_member = Member { raft_id: 77, node_id: IdBuf::new("m3"), addr: "m3:2377".into() };
     create_group(&dir, &KEY.into(), &sole_member, offline.term + 1, &amended).unwrap();
     let error = create_group(&dir, &KEY.into(), &sole_member, offline.term + 1, &amended)
         .unwrap_err()
@@ -61,7 +65,7 @@ async fn reports_missing_log_and_wrong_key() {
     let dir = tempfile::tempdir().unwrap();
     let error = OfflineReplica::read(dir.path(), &KEY.into()).unwrap_err().to_string();
     assert!(error.contains("no raft log found"), "{error}");
-    let sole_member = Member { raft_id: 7, node_id: "m1".into(), addr: "m1:2377".into() };
+    let sole_member = Member { raft_id: 7, node_id: IdBuf::new("m1"), addr: "m1:2377".into() };
     create_group(dir.path(), &KEY.into(), &sole_member, 5, &crate::View::default()).unwrap();
     let error = OfflineReplica::read(dir.path(), &[1; 32].into()).unwrap_err().to_string();
     assert!(error.contains("failed to decrypt with this data key"), "{error}");
@@ -73,8 +77,8 @@ async fn archive_metadata_matches_replica_state() {
     let group = cluster.start_group(1).await;
     write_secret(&group[0], "s").await.unwrap();
     let view = group[0].store().view();
-    let meta = group[0].archive_meta(&view, 5);
-    assert_eq!((meta.index, meta.saved_at_ns), (view.version(), 5));
+    let meta = group[0].archive_meta(&view, UnixTime::from_nanos(5));
+    assert_eq!((meta.index, meta.saved_at), (view.version(), UnixTime::from_nanos(5)));
     assert_eq!(meta.members, [member(1)]);
     assert!(meta.term >= 1);
     cluster.stop(&group[0]).await;

@@ -1,5 +1,7 @@
 //! Tests for data key rotation, both under load and when interrupted.
 
+use swarm_api::time::UnixTime;
+
 use super::*;
 
 const NEW_KEY: [u8; 32] = [10; 32];
@@ -41,7 +43,7 @@ async fn rotation_removes_dependency_on_old_key() {
     let writer = tokio::spawn(async move {
         for n in 70..140 {
             let create = |tx: &mut crate::Transaction| tx.create(secret(&format!("s{n}")));
-            store.transact(1, create).await.unwrap();
+            store.transact(UnixTime::from_nanos(1), create).await.unwrap();
         }
     });
     replica.rotate_data_key(&NEW_KEY).await.unwrap();

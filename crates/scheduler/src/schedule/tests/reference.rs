@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, NodeAvailability, PlacementStrategy, PublishMode, Task, TaskState};
 
 use super::*;
@@ -29,15 +31,15 @@ fn spec(params: &ServiceParams) -> TaskSpec {
 }
 
 /// Returns the node for the next task of the group.
-fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<String> {
+fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: UnixTime) -> Option<IdBuf<Node>> {
     let requirements = Requirements::new(
         crate::Reservation::new(group.service_id, group.spec, group.ports),
         group.spec,
         &group.network_drivers,
     );
     let preferences = &group.spec.placement.as_ref()?.preferences;
-    let path = |id: &str| label_path(&cluster.node(id).unwrap().node, preferences);
-    let mut eligible: Vec<&str> = cluster
+    let path = |id: &Id<Node>| label_path(&cluster.node(id).unwrap().node, preferences);
+    let mut eligible: Vec<&Id<Node>> = cluster
         .nodes
         .iter()
         .filter(|(_, info)| requirements.first_failed(info).is_none())
@@ -45,7 +47,7 @@ fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<S
         .collect();
     for depth in 0..preferences.len() {
         // All eligible nodes share the path so far. Descend into the branch with the fewest tasks.
-        let tasks = |id: &&str| {
+        let tasks = |id: &&Id<Node>| {
             let branch = &path(id)[..=depth];
             let inside = cluster.nodes.iter().filter(|(other, _)| path(other).starts_with(branch));
             inside.map(|(_, info)| info.active_for_service(group.service_id)).sum::<usize>()
@@ -57,7 +59,7 @@ fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<S
     let binpack =
         cluster.strategy == PlacementStrategy::Binpack && requirements.reservation.memory_bytes > 0;
     // Ties are broken by node ID.
-    let rank = |id: &&&str| {
+    let rank = |id: &&&Id<Node>| {
         let info = cluster.node(id).unwrap();
         let failures = info.recent_failures(group.service_id, group.spec_version, now);
         let fullness = if binpack { info.resources.utilization_permille() } else { 0 };
@@ -69,8 +71,8 @@ fn next_node(cluster: &ClusterView, group: &TaskGroup<'_>, now: i64) -> Option<S
 fn schedule_naive(
     cluster: &mut ClusterView,
     groups: &[TaskGroup<'_>],
-    now: i64,
-) -> Vec<Option<String>> {
+    now: UnixTime,
+) -> Vec<Option<IdBuf<Node>>> {
     let mut chosen = Vec::new();
     for group in groups {
         let reservation =
@@ -147,28 +149,29 @@ proptest! {
             services.iter().enumerate().map(|(at, params)| generate_ids(at, params)).collect();
         let groups: Vec<TaskGroup<'_>> = services.iter().zip(&specs).zip(&names)
             .map(|((params, spec), (service_id, ids))| TaskGroup {
-                service_id,
+                service_id: Id::new(service_id),
                 spec_version: 1,
                 spec,
                 ports: if params.4 { std::slice::from_ref(&port) } else { &[] },
                 network_drivers: vec![],
                 tasks: ids
                     .iter()
-                    .map(|task_id| Candidate { task_id, ..Candidate::default() })
+                    .map(|task_id| Candidate::new(Id::new(task_id)))
                     .collect(),
             })
             .collect();
         // Use two calls so that the second reuses the cached rankings.
         let (first, second) = groups.split_at(groups.len() / 2);
-        let mut actual = schedule(&mut optimized, first, SECOND);
-        actual.extend(schedule(&mut optimized, second, SECOND));
+        let mut actual = schedule(&mut optimized, first, UnixTime::EPOCH + SECOND);
+        actual.extend(schedule(&mut optimized, second, UnixTime::EPOCH + SECOND));
         let node = |decision: Decision| match decision.outcome {
             Outcome::Assigned(id) => (decision.task_id, Some(id)),
             _ => (decision.task_id, None),
         };
         let mut actual: Vec<_> = actual.into_iter().map(node).collect();
         let ids = groups.iter().flat_map(|group| &group.tasks).map(|task| task.task_id.to_owned());
-        let mut expected: Vec<_> = ids.zip(schedule_naive(&mut naive, &groups, SECOND)).collect();
+        let nodes = schedule_naive(&mut naive, &groups, UnixTime::EPOCH + SECOND);
+        let mut expected: Vec<_> = ids.zip(nodes).collect();
         // Unschedulable tasks are reported last, so ignore the order.
         actual.sort();
         expected.sort();

@@ -1,5 +1,6 @@
 //! Tests for the task placement invariants.
 
+use swarm_api::id::Id;
 use swarm_api::{
     NetworkAttachment, Node, NodeAvailability, NodeDescription, NodeSpec, NodeState, NodeStatus,
     Placement, ResourceRequirements, Resources, Service, TaskSpec, Volume,
@@ -42,7 +43,7 @@ fn task(id: &str, state: TaskState) -> Task {
 fn put_tasks(tasks: Vec<Task>) -> Write {
     Box::new(move |tx| {
         for task in &tasks {
-            match tx.view().get::<Task>(&task.id).cloned() {
+            match tx.view().get::<Task>(task.id()).cloned() {
                 Some(before) => tx.update(Task { meta: before.meta, ..task.clone() })?,
                 None => tx.create(task.clone())?,
             }
@@ -180,7 +181,7 @@ fn detects_task_on_outdated_copy_and_owner_change_without_commit() {
         put_tasks(vec![Task { volumes, ..task(id, TaskState::Running) }])
     };
     let change_owner: Write = Box::new(|tx| {
-        let stored = tx.view().get::<Volume>("v").cloned().unwrap();
+        let stored = tx.view().get::<Volume>(Id::new("v")).cloned().unwrap();
         tx.update(Volume { node_id: "other".into(), ..stored })
     });
     for violation in [bound("b", 1), change_owner] {

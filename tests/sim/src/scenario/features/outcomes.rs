@@ -129,7 +129,7 @@ pub fn check_woken(view: &View) -> Result<(), String> {
 
 pub fn check_rebalanced(view: &View) -> Result<(), String> {
     let late_node = node_id(LATE_BATCH_HOST);
-    let mut tasks = view.tasks_by_service(&service(view, "batch")?.id);
+    let mut tasks = view.tasks_by_service(service(view, "batch")?.id());
     require(tasks.any(|task| task.node_id == late_node), "no task of batch was rebalanced")
 }
 
@@ -139,7 +139,7 @@ pub fn check_replaced(world: &World, view: &View, lost: usize) -> Result<(), Str
         (0..=MANAGER_COUNT).filter(|host| *host != lost).map(node_id).collect();
 
     let voters = membership::members(world).into_iter().filter(|state| state.is_voter);
-    let voters: BTreeSet<String> = voters.map(|state| state.member.node_id).collect();
+    let voters: BTreeSet<String> = voters.map(|state| state.member.node_id.into()).collect();
     let managers = view.all::<Node>().filter(|node| node.role() == NodeRole::Manager);
     let managers: BTreeSet<String> = managers.map(|node| node.id.clone()).collect();
 

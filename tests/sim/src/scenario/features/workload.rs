@@ -10,6 +10,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::stack::REGISTRY_NAME;
 use swarm_api::time::to_proto;
 use swarm_ca::Root;
@@ -109,19 +110,19 @@ pub async fn start_work(world: &World) -> Result<StartedWork, SetupError> {
 
     // The RPCs for several of these changes would need a real server or real programs.
     let ControlContext { store, clock, .. } = &features.core().context;
-    let new_root = Root::generate(CLUSTER_ID, clock.now())?;
+    let new_root = Root::generate(CLUSTER_ID, clock.system_time())?;
     let removed_registry_id = store.view().resolve::<Service>(REGISTRY_NAME)?.id.clone();
-    let commit = store.transact(clock.now_nanos(), |tx| {
+    let commit = store.transact(clock.now(), |tx| {
         let mut cluster = cluster(tx)?;
         enable_features(&mut cluster, world.settings.snapshot_every);
-        root_rotation::start(&mut cluster, &new_root, clock.now())?;
+        root_rotation::start(&mut cluster, &new_root, clock.system_time())?;
         tx.update(cluster)?;
 
         let mut node = tx.view().resolve::<Node>(&node_id(LATE_BATCH_HOST))?.clone();
         add_label(&mut node, "batch");
         tx.update(node)?;
 
-        tx.remove::<Service>(&removed_registry_id)?;
+        tx.remove::<Service>(Id::new(&removed_registry_id))?;
         Ok::<_, SetupError>(())
     });
     commit.await?;
@@ -133,7 +134,7 @@ pub async fn start_work(world: &World) -> Result<StartedWork, SetupError> {
 pub async fn enable_manager_replacement(world: &World) -> Result<(), SetupError> {
     let features = leader_features(world)?;
     let ControlContext { store, clock, .. } = &features.core().context;
-    let commit = store.transact(clock.now_nanos(), |tx| {
+    let commit = store.transact(clock.now(), |tx| {
         let mut cluster = cluster(tx)?;
         let spec = cluster.spec.get_or_insert_default();
         spec.target_manager_count = MANAGER_COUNT as u64;

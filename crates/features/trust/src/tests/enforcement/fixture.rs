@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_api::time::UnixTime;
 use swarm_control::image_query::ImageQuery;
 use tokio::time::{Instant, sleep_until};
 
@@ -56,7 +57,7 @@ impl ImageVerifier for FakeRegistry {
             ImageEvidence {
                 digest: format!("sha256:{}", digit.to_string().repeat(64)),
                 signers: signers.into_iter().collect(),
-                verified_at: Some(time::from_nanos(0)),
+                verified_at: Some(UnixTime::from_nanos(0).into()),
                 ..ImageEvidence::default()
             }
         })
@@ -115,7 +116,7 @@ impl Fixture {
         let key = TrustKey { name, fingerprint, ..TrustKey::default() };
         let mut policy = TrustPolicy { rules: vec![rule], keys: vec![key], ..Default::default() };
         change(&mut policy);
-        let write = self.root.store.transact(0, |tx| {
+        let write = self.root.store.transact(UnixTime::EPOCH, |tx| {
             let cluster = tx.view().cluster().cloned().unwrap();
             tx.update(Cluster { trust_policy: Some(policy.clone()), ..cluster })
         });

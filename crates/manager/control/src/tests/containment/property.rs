@@ -1,11 +1,13 @@
 //! No sequence of worker messages changes the state of another node.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use swarm_api::assignment::Item;
+use swarm_api::id::Id;
 use swarm_api::{Assignment, Resources, Task};
 use swarm_dispatcher::testing::sleep_secs;
 use swarm_dispatcher::{AssignmentKey, node_assignments};
@@ -128,7 +130,8 @@ impl Fixture {
 
     fn protected_state(&self) -> ProtectedState {
         let (view, ids) = (self.world.store.view(), [MANAGER, VICTIM]);
-        let tasks: Vec<Task> = ids.iter().flat_map(|id| view.tasks_by_node(id)).cloned().collect();
+        let tasks: Vec<Task> =
+            ids.iter().flat_map(|id| view.tasks_by_node(Id::new(id))).cloned().collect();
         let node =
             |name| view.resolve::<Node>(name).map(|n| n.id.clone()).map_err(|e| e.to_string());
         let containers = tasks.iter().map(|task| container_id(&task.id));
@@ -136,7 +139,8 @@ impl Fixture {
         let references = containers.chain(["web.m1".into(), "web.w1".into()]);
         let resolved = references.map(|reference| self.exec_target(&reference));
         let resolved = resolved.chain(["m1", "w1", "victim0", VICTIM].map(node)).collect();
-        let assignments = ids.map(|id| without_attacker(node_assignments(&view, id))).into();
+        let assignments =
+            ids.map(|id| without_attacker(node_assignments(&view, Id::new(id)))).into();
         ProtectedState {
             nodes: ids.map(|id| self.world.get_node(id)).into(),
             tasks,
@@ -150,9 +154,10 @@ impl Fixture {
         let view = self.world.store.view();
         let victim_claim = self.world.get_node(VICTIM).container_attachments[0].claimed_at;
         let mut allowed: Vec<String> = vec!["w2".into(), ATTACKER.into()];
-        allowed
-            .extend(view.tasks_by_node(ATTACKER).map(|t| id::short(&container_id(&t.id)).into()));
-        for assignment in node_assignments(&view, VICTIM).into_values() {
+        allowed.extend(
+            view.tasks_by_node(Id::new(ATTACKER)).map(|t| id::short(&container_id(&t.id)).into()),
+        );
+        for assignment in node_assignments(&view, Id::new(VICTIM)).into_values() {
             let Some(Item::Endpoint(endpoint)) = assignment.item else { continue };
             for backend in endpoint.backends.iter().filter(|backend| backend.node_id == ATTACKER) {
                 let is_harmless = |name: &String| match endpoint.service_name.as_str() {
@@ -168,8 +173,9 @@ impl Fixture {
 fn without_attacker(
     mut assignments: BTreeMap<AssignmentKey, Assignment>,
 ) -> BTreeMap<AssignmentKey, Assignment> {
-    assignments
-        .retain(|key, _| !matches!(key, AssignmentKey::Endpoint(owner, _) if owner == ATTACKER));
+    assignments.retain(
+        |key, _| !matches!(key, AssignmentKey::Endpoint(owner, _) if owner.as_str() == ATTACKER),
+    );
     for assignment in assignments.values_mut() {
         if let Some(Item::Endpoint(endpoint)) = &mut assignment.item {
             endpoint.backends.retain(|backend| backend.node_id != ATTACKER);
@@ -191,7 +197,7 @@ async fn check_containment(messages: Vec<Message>) {
         for agent in &fixture.agents {
             fixture.leader.heartbeat(agent).await.unwrap();
         }
-        fixture.world.now += 1_000_000_000;
+        fixture.world.now += Duration::from_secs(1);
         fixture.world.run_passes();
         assert_eq!(fixture.protected_state(), before);
         fixture.check_attacker_names();

@@ -120,7 +120,7 @@ async fn apply_step(root: &ControlContext, ci: &ControlContext, (call, stack, na
 fn objects<T: Stored>(view: &View) -> impl Iterator<Item = (String, String, String, u64)> {
     view.all::<T>().map(|object| {
         let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
-        let (name, id) = (object.name().to_lowercase(), object.id().as_str().to_owned());
+        let (name, id) = (object.name().to_lowercase(), object.id().to_string());
         (stack.cloned().unwrap_or_default(), name, id, object.version())
     })
 }

@@ -1,5 +1,6 @@
 //! Stack quotas.
 
+use swarm_api::id::Id;
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::service_spec::Mode;
 use swarm_spec::mount;
@@ -156,7 +157,7 @@ async fn outdated_tasks_count_toward_quota() {
     create_running_task(&root, &web, "t1", TaskState::Running).await;
     edit_service(&ci, "shop_web", |spec| limit_memory(spec, 5)).await.unwrap();
     assert_exceeds(create_service(&ci, api.clone()).await, "memory");
-    root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
+    root.write(|tx| Ok(tx.remove::<Task>(Id::new("t1"))?)).await.unwrap();
     create_service(&ci, api).await.unwrap();
 }
 
@@ -176,7 +177,7 @@ async fn long_grace_period_tasks_count_until_exit() {
         create_service(&ci, spec_with_replicas("shop_api", "shop", 1)).await,
         "replicas",
     );
-    root.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
+    root.write(|tx| Ok(tx.remove::<Task>(Id::new("t1"))?)).await.unwrap();
     create_service(&ci, spec_with_replicas("shop_api", "shop", 1)).await.unwrap();
 }
 

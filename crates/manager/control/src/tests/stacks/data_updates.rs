@@ -22,7 +22,7 @@ async fn create_user(context: &ControlContext, name: &str, secret: &str) {
 fn mounted(context: &ControlContext, service: &str) -> String {
     let mut spec = stored::<Service>(context, service).spec.unwrap();
     let reference = container(&mut spec).secrets.remove(0);
-    let secret = context.store.view().get::<Secret>(&reference.secret_id).cloned().unwrap();
+    let secret = context.store.view().get::<Secret>(reference.secret_id()).cloned().unwrap();
     let data = String::from_utf8(secret.spec.unwrap().data).unwrap();
     format!("{data} in {}", reference.file.unwrap().name)
 }

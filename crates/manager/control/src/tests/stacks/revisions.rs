@@ -1,5 +1,7 @@
 //! Stack revisions: rotation, rollback, diffs and garbage collection.
 
+use swarm_api::id::Id;
+
 use super::*;
 
 fn fields(changes: &[ObjectChange]) -> Vec<String> {
@@ -102,7 +104,7 @@ async fn versions_are_collected_when_nothing_can_restore_them() {
     // The task uses version 1, the service's history has version 3, and no deployment declared the last secret.
     let retained = ["1", "2", "3", "4", "x"].map(|data| stored_data(&view, data));
     assert_eq!(retained, [true, false, true, true, true]);
-    context.write(|tx| Ok(tx.remove::<Task>("t1")?)).await.unwrap();
+    context.write(|tx| Ok(tx.remove::<Task>(Id::new("t1"))?)).await.unwrap();
     let result = deploy(&context, shop("13", "1")).await.unwrap();
     assert_eq!((result.revision, summary(&result.changes)), (13, vec!["Removed shop_key".into()]));
     roll_back(&context, 4).await.unwrap();

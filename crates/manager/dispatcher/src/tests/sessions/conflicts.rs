@@ -1,6 +1,7 @@
 //! Address, hostname and key conflicts between registering nodes.
 
 use swarm_api::TunnelKey;
+use swarm_api::id::Id;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::*;
@@ -57,7 +58,7 @@ async fn address_owner_evicts_false_claimant() {
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
     assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
-    assert!(!leader.dispatcher.shared.sessions.contains("w2"));
+    assert!(!leader.dispatcher.shared.sessions.contains(Id::new("w2")));
     let retry = register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await;
     assert!(retry.err().unwrap().message().contains("is already used by node w1"));
 }

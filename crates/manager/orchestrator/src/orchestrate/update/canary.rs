@@ -6,7 +6,6 @@
 
 mod tasks;
 
-use swarm_api::time::from_nanos;
 use swarm_api::{
     CanaryConfig, CanaryState, CanaryTimeoutAction, CanaryVerdict, Service, ServiceSpec,
     UpdateState,
@@ -38,7 +37,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: Service) -> Service {
 
 /// Returns the service with the changes that the pass has made since `service` was read.
 fn latest(pass: &Pass<'_>, service: Service) -> Service {
-    pass.service(&service.id).cloned().unwrap_or(service)
+    pass.service(service.id()).cloned().unwrap_or(service)
 }
 
 /// Returns the service from which regular tasks are created during a canary release, or `None` if there is no release.
@@ -99,7 +98,7 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
 
     // The wait for dependencies does not count toward the timeout of the step.
     if !depends_on::is_blocked(&service) {
-        state.step_started_at.get_or_insert(from_nanos(pass.now));
+        state.step_started_at.get_or_insert(pass.now.into());
     }
     service.canary = Some(state);
     if service.is_updating() { pass.put_service(service) } else { mark_started(pass, &service) }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swarm_api::time::{from_nanos, nanos, to_nanos, to_std_or};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::time::to_std_or;
 use swarm_api::{FailureAction, Service, Task, TaskState, UpdateState, defaults};
 
 use super::slot::SlotUpdate;
@@ -33,7 +34,7 @@ impl RollingUpdate<'_> {
     pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wakeup: &mut WakeupTime) {
         let running = slots.iter().flat_map(|s| &s.created_tasks).filter(|t| !t.is_terminal());
         let last_started_at = running.map(running_since).max().unwrap_or(self.started_at);
-        let done_at = last_started_at.saturating_add(nanos(self.monitor_period()));
+        let done_at = last_started_at + self.monitor_period();
         if done_at > pass.now {
             return wakeup.request_at(done_at);
         }
@@ -52,7 +53,7 @@ impl RollingUpdate<'_> {
     }
 
     /// Returns the ID of a failed task if the update exceeded its maximum failure ratio.
-    pub fn check_failure_ratio(&self, slots: &[SlotUpdate]) -> Option<String> {
+    pub fn check_failure_ratio(&self, slots: &[SlotUpdate]) -> Option<IdBuf<Task>> {
         if !self.rolling_back && self.config.failure_action() == FailureAction::FailureContinue {
             return None;
         }
@@ -64,7 +65,7 @@ impl RollingUpdate<'_> {
         #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
         if ratio > self.config.max_failure_ratio {
-            failed.last().map(|task| task.id.clone())
+            failed.last().map(|task| task.id().to_owned())
         } else {
             None
         }
@@ -80,12 +81,12 @@ impl RollingUpdate<'_> {
         }
 
         let Some(started_at) = &task.running_since else { return true };
-        let run_time = status_time(task).saturating_sub(to_nanos(started_at));
-        run_time <= nanos(self.monitor_period())
+        let run_time = status_time(task).saturating_duration_since(started_at.into());
+        run_time <= self.monitor_period()
     }
 
     /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
-    pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &str) {
+    pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &Id<Task>) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
         let rolls_back = !self.rolling_back
@@ -114,7 +115,7 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     }
 
     let failed = service.clone();
-    revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
+    revision::roll_back_spec(&mut service, previous, pass.now.into());
     if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
         let message = format!("update paused {reason}; cannot roll back: {conflict}");
         return set_status(pass, failed, UpdateState::UpdatePaused, &message);

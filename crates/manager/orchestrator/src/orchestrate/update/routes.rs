@@ -79,7 +79,7 @@ fn check_ingress(
 
         // A conflict that exists with or without the rollback is no reason to refuse it.
         let existed_before = had_routes
-            && pass.service(&service.id).is_some_and(|before| {
+            && pass.service(service.id()).is_some_and(|before| {
                 http_port::find_conflict(pass.view, settings, before) == Some(port)
             });
         if !existed_before {

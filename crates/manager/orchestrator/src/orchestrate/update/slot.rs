@@ -52,9 +52,8 @@ impl SlotUpdate {
 /// version at which the update started.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let mut updates = Vec::new();
-    for (slot, tasks) in tasks_by_slot(pass, &service.id) {
-        let is_unreachable =
-            service.is_global() && pass.node(&slot.node_id).is_none_or(Node::is_down);
+    for (slot, tasks) in tasks_by_slot(pass, service.id()) {
+        let is_unreachable = service.is_global() && slot.node(pass).is_none_or(Node::is_down);
         if !slot.canary && !is_unreachable {
             updates.extend(slot_update(pass, service, started_index, slot, &tasks));
         }

@@ -1,6 +1,5 @@
 //! User-visible update status of a service.
 
-use swarm_api::time::from_nanos;
 use swarm_api::{Service, UpdateOrder, UpdateState, UpdateStatus};
 
 use crate::pass::Pass;
@@ -36,10 +35,10 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
         return String::new();
     }
 
-    let tasks = pass.tasks_of_service(&service.id);
+    let tasks = pass.tasks_of_service(service.id());
     let stop_first_task = tasks
         .filter(|t| t.spec_version == service.spec_version && !t.stop_first_reason.is_empty())
-        .min_by_key(|t| (pass.creation_order(t), &t.id));
+        .min_by_key(|t| (pass.creation_order(t), t.id()));
     let reason =
         exclusivity_reason(service).or(stop_first_task.map(|t| t.stop_first_reason.as_str()));
     match reason {
@@ -62,7 +61,7 @@ pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState,
 
 /// Returns the update status after a transition to `state`. The start time is reset only when an update or rollback starts.
 fn next_status(pass: &Pass<'_>, service: &Service, state: UpdateState) -> UpdateStatus {
-    let now = Some(from_nanos(pass.now));
+    let now = Some(pass.now.into());
     let is_start = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
     let done = matches!(state, UpdateState::UpdateCompleted | UpdateState::RollbackCompleted);
     let previous = service.update_status.clone().unwrap_or_default();

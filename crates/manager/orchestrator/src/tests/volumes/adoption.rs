@@ -1,8 +1,10 @@
 //! Adoption of existing data, and the lifecycle of outdated copies.
 
+use swarm_api::time::UnixTime;
+
 use super::*;
 
-const DAY_SECS: i64 = 24 * 3600;
+const DAY_SECS: u32 = 24 * 3600;
 
 fn copy_of(volume: &Volume, generation: u64) -> LocalVolume {
     LocalVolume {
@@ -115,7 +117,7 @@ fn outdated_copies_expire_and_removed_volumes_are_deleted() {
     assert!(world.volume("data").retained[0].expired);
     world.remove::<Service>("db");
     world.edit_volume("data", |volume| {
-        volume.retire_current_copy(0);
+        volume.retire_current_copy(UnixTime::EPOCH);
         volume.pending_delete = true;
     });
     for (node, remaining) in [("a", 1), ("b", 0)] {
@@ -185,7 +187,9 @@ fn recovers_a_first_restore_that_was_committed_after_the_snapshot() {
     let mut world = World::new(&["a", "b"]);
     world.create(Volume { id: "v".into(), annotations: annotations("data"), ..Default::default() });
     world.start_operation("data", Kind::Restore, "b");
-    world.edit_volume("data", |volume| volume.end_operation(VolumePhase::Canceled, "canceled", 0));
+    world.edit_volume("data", |volume| {
+        volume.end_operation(VolumePhase::Canceled, "canceled", UnixTime::EPOCH)
+    });
     world.create_service("db", 1, with_volume);
     world.report_volume("b", copy_of(&world.volume("data"), 1));
     world.converge();

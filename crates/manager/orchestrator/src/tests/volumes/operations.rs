@@ -38,7 +38,7 @@ fn online_backup_and_verification_do_not_stop_the_task() {
         assert_eq!(world.phase("data"), VolumePhase::Succeeded);
     }
     assert_eq!(world.tasks("db").len(), 1);
-    assert_eq!(world.volume("data").backup.unwrap().verified_at, Some(from_nanos(world.now)));
+    assert_eq!(world.volume("data").backup.unwrap().verified_at, Some(world.now.into()));
 }
 
 #[test]

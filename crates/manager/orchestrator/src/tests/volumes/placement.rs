@@ -181,7 +181,7 @@ fn sizes_and_progress_do_not_trigger_passes() {
     });
     assert!(next_scope().is_empty());
     world.report_stage("data", VolumeStage::AwaitingStop);
-    assert!(next_scope().volumes.contains(&world.volume("data").id));
+    assert!(next_scope().volumes.contains(world.volume("data").id()));
     world.report_volume("b", local(1));
     assert_eq!(next_scope(), Scope { retry_waiting: true, ..Scope::default() });
 }

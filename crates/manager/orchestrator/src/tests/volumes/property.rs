@@ -91,7 +91,7 @@ proptest! {
             set_update_config(s, UpdateConfig { failure_action: 1, ..config });
         });
         world.converge();
-        let now = Arc::new(AtomicI64::new(world.now));
+        let now = Arc::new(AtomicI64::new(world.now.as_nanos()));
         let clock_time = Arc::clone(&now);
         let clock = Clock::new(move || {
             let now = clock_time.load(Ordering::Relaxed).unsigned_abs();
@@ -101,7 +101,7 @@ proptest! {
         let mut runner = Runner::new(world.store.clone(), clock);
         for event in &events {
             apply_event(&mut world, event);
-            now.store(world.now, Ordering::Relaxed);
+            now.store(world.now.as_nanos(), Ordering::Relaxed);
             let mut passes = 0;
             while runner.collect_work(&mut commits) {
                 block_on(runner.run_pass()).unwrap();

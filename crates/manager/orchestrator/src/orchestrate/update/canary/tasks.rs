@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::id::IdBuf;
 use swarm_api::{Service, Task, TaskState};
 
 use crate::pass::Pass;
@@ -12,13 +13,13 @@ use crate::slot::{Slot, replicas, self_terminated};
 
 /// Returns the service's regular tasks, except those of removed slots.
 fn regular_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
-    let tasks = pass.tasks_of_service(&service.id);
+    let tasks = pass.tasks_of_service(service.id());
     tasks.filter(|task| !task.canary && task.desired_state() < TaskState::Remove)
 }
 
 /// Returns the canary tasks of the current version, including terminated ones.
 fn canary_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
-    let tasks = pass.tasks_of_service(&service.id);
+    let tasks = pass.tasks_of_service(service.id());
     tasks.filter(|task| task.canary && task.spec_version == service.spec_version)
 }
 
@@ -58,7 +59,7 @@ pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
 /// tasks, and all others stop. Their history is kept for as long as the regular slot with the same number exists.
 pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     let obsolete: Vec<Task> = pass
-        .tasks_of_service(&service.id)
+        .tasks_of_service(service.id())
         .filter(|task| {
             task.canary && (service.canary.is_none() || !matches_spec(pass, service, task))
         })
@@ -71,11 +72,11 @@ pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     let regular_slots: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
     for task in obsolete {
         if is_serving(pass, &task) && matches_spec(pass, service, &task) {
-            pass.edit_task(&task.id, |task| task.canary = false);
+            pass.edit_task(task.id(), |task| task.canary = false);
         } else if regular_slots.contains(&task.slot) {
-            pass.raise_desired_state(&task.id, TaskState::Shutdown);
+            pass.raise_desired_state(task.id(), TaskState::Shutdown);
         } else {
-            pass.raise_desired_state(&task.id, TaskState::Remove);
+            pass.raise_desired_state(task.id(), TaskState::Remove);
         }
     }
 }
@@ -85,17 +86,17 @@ pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
     let target = usize::try_from(target).unwrap_or(usize::MAX);
     let regular: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
 
-    let mut occupied: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    let mut occupied: BTreeMap<u64, Vec<IdBuf<Task>>> = BTreeMap::new();
     for task in canary_tasks(pass, service) {
         // A failed task occupies its slot until the restart policy replaces it.
         let awaits_restart = self_terminated(task) && task.desired_state() < TaskState::Remove;
         if task.should_run() || awaits_restart {
-            occupied.entry(task.slot).or_default().push(task.id.clone());
+            occupied.entry(task.slot).or_default().push(task.id().to_owned());
         }
     }
 
     // Prefer to keep the canary slots that have a regular slot to replace.
-    let mut ranked: Vec<(&u64, &Vec<String>)> = occupied.iter().collect();
+    let mut ranked: Vec<(&u64, &Vec<IdBuf<Task>>)> = occupied.iter().collect();
     ranked.sort_by_key(|(number, _)| !regular.contains(*number));
     for id in ranked.into_iter().skip(target).flat_map(|(_, ids)| ids) {
         pass.raise_desired_state(id, TaskState::Remove);

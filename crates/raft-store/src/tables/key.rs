@@ -1,5 +1,7 @@
-//! Fixed-size IDs used as table keys. A comparison takes at most four `u64` operations, and cloning a tree node is a
-//! plain memory copy.
+//! Table keys: IDs of any kind, in a fixed size. A comparison takes at most four `u64` operations,
+//! and cloning a tree node is a plain memory copy.
+
+use swarm_api::id::Id;
 
 use crate::error::StoreError;
 
@@ -9,9 +11,9 @@ pub(crate) const MAX_ID_BYTES: usize = 31;
 /// Zero-padded ID followed by its length, as big-endian words. Sorts in the same order as the string. The words are
 /// separate fields because an array is several times slower to compare in unoptimized builds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Id(u64, u64, u64, u64);
+pub(crate) struct Key(u64, u64, u64, u64);
 
-impl From<&str> for Id {
+impl From<&str> for Key {
     fn from(text: &str) -> Self {
         if text.len() > MAX_ID_BYTES {
             return Self::INVALID;
@@ -31,7 +33,13 @@ impl From<&str> for Id {
     }
 }
 
-impl Id {
+impl<T> From<&Id<T>> for Key {
+    fn from(id: &Id<T>) -> Self {
+        Self::from(id.as_str())
+    }
+}
+
+impl Key {
     /// Smallest possible ID.
     pub(crate) const MIN: Self = Self(0, 0, 0, 0);
     /// Sentinel for strings that are too long. [`validate`] ensures that no object has this ID.
@@ -67,17 +75,17 @@ mod tests {
     fn ids_sort_like_strings() {
         let max_id = "z".repeat(MAX_ID_BYTES);
         let mut strings = ["", "b", "a", "ab", &max_id, "aaaaaaaab", "aaaaaaaa", "0"];
-        let mut ids = strings.map(Id::from);
+        let mut ids = strings.map(Key::from);
         strings.sort_unstable();
         ids.sort_unstable();
-        assert!(ids == strings.map(Id::from));
-        assert!(ids[0] == Id::MIN);
+        assert!(ids == strings.map(Key::from));
+        assert!(ids[0] == Key::MIN);
     }
 
     #[test]
     fn rejects_empty_and_overlong_ids() {
         let long = "a".repeat(MAX_ID_BYTES + 1);
-        assert!(Id::from(&*long) == Id::INVALID);
+        assert!(Key::from(&*long) == Key::INVALID);
         let error = validate("task", &long).unwrap_err().to_string();
         assert!(error.contains("32 characters; the maximum is 31"), "{error}");
         assert!(validate("task", "").is_err());
