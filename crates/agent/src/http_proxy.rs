@@ -1,4 +1,4 @@
-//! Runs the node's HTTP proxy according to the assignments, and collects its reports (ADR 80).
+//! Runs the node's HTTP proxy according to the assignments, and collects its reports.
 
 mod polling;
 mod traffic;

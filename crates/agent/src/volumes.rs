@@ -1,4 +1,4 @@
-//! Managed volumes on this node (ADR 55). Every action is derived from the assignments and the disk, so any step can be
+//! Managed volumes on this node. Every action is derived from the assignments and the disk, so any step can be
 //! repeated after a crash.
 //!
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.

@@ -1,5 +1,5 @@
 //! Host shutdown: stops tasks, standalone containers and plugins, in that order, while the host's network and mounts still
-//! exist (ADR 67). The daemon keeps running afterwards, so that a manager votes for as long as possible.
+//! exist. The daemon keeps running afterwards, so that a manager votes for as long as possible.
 
 pub mod command;
 

@@ -2,7 +2,7 @@
 //! schedule, and the upload of cluster snapshots.
 //!
 //! Handlers and the schedule only start operations. The orchestrator advances them, and the node
-//! with the volume moves the data (ADR 55).
+//! with the volume moves the data.
 #![forbid(unsafe_code)]
 
 mod feature;

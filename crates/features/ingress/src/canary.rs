@@ -1,4 +1,4 @@
-//! The leader's analysis of canary releases (ADR 83). It measures the current step of each release, and stores a verdict
+//! The leader's analysis of canary releases. It measures the current step of each release, and stores a verdict
 //! when the step ends. `reconcile` runs the tasks and acts on the verdicts.
 //!
 //! Measurements are held only in memory, so a new leader starts the current step again.

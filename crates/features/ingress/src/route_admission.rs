@@ -1,5 +1,5 @@
 //! Admission of HTTP routes. It inspects the writes of a transaction, so it applies to every RPC, and to the final state: a
-//! deployment can move a route from one service to another. See docs/adr/0081.
+//! deployment can move a route from one service to another. See `docs/design/http-ingress.md`.
 
 mod ports;
 mod references;

@@ -1,7 +1,7 @@
 //! Admission of the images of services according to the trust policy.
 //!
 //! A transaction must not wait for a registry. It therefore names the evidence that it lacks and aborts; the leader collects
-//! the evidence and runs the transaction again, against the policy at that time (see [`Review`] and docs/adr/0090).
+//! the evidence and runs the transaction again, against the policy at that time (see [`Review`] and `docs/design/image-trust.md`).
 
 mod collection;
 mod pending;

@@ -1,5 +1,5 @@
 //! Enforcement of the trust policy for the images that the managers do not admit: those of standalone containers, builds
-//! and plugins. See ADR 91.
+//! and plugins. See `docs/design/image-trust.md`.
 
 mod cache;
 mod decision;

@@ -1,4 +1,4 @@
-//! The `Signatures` service, which signs and verifies images with this node's registry configuration. See ADR 89.
+//! The `Signatures` service, which signs and verifies images with this node's registry configuration. See `docs/design/image-trust.md`.
 
 mod cluster_keys;
 mod signers;

@@ -1,4 +1,4 @@
-//! Limits the rate of endpoint updates while many tasks start or stop (ADR 101). Each update sends all tasks of a service
+//! Limits the rate of endpoint updates while many tasks start or stop. Each update sends all tasks of a service
 //! to every node on its networks, so one update per task would cost the square of the number of tasks on each node.
 //!
 //! Only progress is delayed. New addresses, withdrawn backends, and the first ready task and last change of a service

@@ -1,4 +1,4 @@
-//! Batches new tasks during a deployment to many nodes (ADR 102). A commit assigns about one task to each node, and a
+//! Batches new tasks during a deployment to many nodes. A commit assigns about one task to each node, and a
 //! message and its status report cost the leader more than the task itself.
 //!
 //! The first tasks of a deployment, tasks with dependencies, and changes to assigned tasks are never delayed.

@@ -1,4 +1,4 @@
-//! HTTP traffic of services, reported by the nodes' proxies with heartbeats (ADR 84).
+//! HTTP traffic of services, reported by the nodes' proxies with heartbeats.
 //!
 //! The data is held only in the leader's memory, so all counts start at zero in each term. Reports are untrusted: their
 //! size is limited, sums saturate, and only routed services have records.

@@ -1,4 +1,4 @@
-//! Wakes a service, or keeps it awake, when a proxy has a request for it (ADR 84).
+//! Wakes a service, or keeps it awake, when a proxy has a request for it.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;

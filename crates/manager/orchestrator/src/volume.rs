@@ -1,4 +1,4 @@
-//! Managed volumes. See ADR 55.
+//! Managed volumes. See `docs/design/volumes.md`.
 //!
 //! - `operation` advances moves, backups, restores and verifications, and commits ownership.
 //! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.

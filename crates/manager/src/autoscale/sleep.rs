@@ -1,4 +1,4 @@
-//! Scaling to and from zero (ADR 84).
+//! Scaling to and from zero.
 //!
 //! A service is idle only for as long as every proxy has reported no traffic for it while it was able to respond. Time in
 //! which reports are missing does not count, so neither an election nor a silent node scales a service to zero.

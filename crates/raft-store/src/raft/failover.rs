@@ -1,4 +1,4 @@
-//! Immediate election after the leader's process has exited (ADR 99).
+//! Immediate election after the leader's process has exited.
 //!
 //! A follower that has observed the exit stops waiting for heartbeats: it campaigns, and it grants pre-votes. It never
 //! accepts another member's claim that the leader has exited, so an election requires a majority of such observations.

@@ -60,7 +60,7 @@ fn check_replica_limits(node: &Node, active: &[&Task]) -> Result<(), String> {
 
 /// Returns the memory that the active tasks of a node can need at the same time.
 ///
-/// A stop-first replacement shares the reservation of its predecessor (ADR 22). This remains true
+/// A stop-first replacement shares the reservation of its predecessor. This remains true
 /// if it is canceled, for example by a scale-down: it stays assigned until its node reports, but
 /// never starts.
 fn required_memory(tasks: &[&Task]) -> i64 {

@@ -1,4 +1,4 @@
-//! Tasks that join the network, PID or IPC namespace of a task of another service (ADR 72). A process cannot be moved to
+//! Tasks that join the network, PID or IPC namespace of a task of another service. A process cannot be moved to
 //! another namespace, so such a task fails when the joined task exits, and its replacement joins the next one.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The files of the cluster registry: listing, removal, retention and garbage collection while the registry runs (ADR 95).
+//! The files of the cluster registry: listing, removal, retention and garbage collection while the registry runs.
 //!
 //! Every operation reads a snapshot of the storage (`inventory`), decides without I/O (`removal`, `garbage`), and then renames
 //! or deletes files. Operations block, and the caller must serialize those that make changes.

@@ -1,4 +1,4 @@
-//! Runs Syft and Grype in confined containers, and stores their programs and the vulnerability database (ADR 92).
+//! Runs Syft and Grype in confined containers, and stores their programs and the vulnerability database.
 //!
 //! The scanners parse hostile images and may be compromised themselves, so their output is untrusted. A node without
 //! scanners has no files, containers or tasks of this crate.

@@ -1,4 +1,4 @@
-//! Image signatures in the formats of cosign 2 and 3, and the keys that create them (ADR 88).
+//! Image signatures in the formats of cosign 2 and 3, and the keys that create them.
 //!
 //! [`sign`] stores a signature in the registry of an image. [`verify`] finds the signers of an image; whether they
 //! satisfy a rule is decided in `swarm_api::trust`.

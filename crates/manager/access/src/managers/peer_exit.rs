@@ -1,4 +1,4 @@
-//! Detects that another manager's process has exited (ADR 99).
+//! Detects that another manager's process has exited.
 //!
 //! The kernel closes the connections of a process that exits, and refuses new ones. Both are required as evidence: a
 //! firewall can reset the connections of a running manager, and the kernel accepts connections for a manager that is

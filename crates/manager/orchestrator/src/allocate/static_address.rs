@@ -1,4 +1,4 @@
-//! Static addresses of tasks. The service reserves its addresses, and successive tasks of the service share them (ADR 73).
+//! Static addresses of tasks. The service reserves its addresses, and successive tasks of the service share them.
 
 use std::net::IpAddr;
 

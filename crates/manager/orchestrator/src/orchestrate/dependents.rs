@@ -1,4 +1,4 @@
-//! Restarts the services that depend on an updated service with `restart` (ADR 73).
+//! Restarts the services that depend on an updated service with `restart`.
 //!
 //! A restart is a forced update, so it waits for the dependencies and follows the update policy like any other. All direct
 //! and indirect dependents are marked in one pass, and a restart never causes further ones, so there are no loops.

@@ -1,5 +1,5 @@
 //! Service dependencies. Tasks wait for the dependency conditions on initial start and before an update replaces
-//! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded (ADR 62).
+//! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::time::UnixTime;
