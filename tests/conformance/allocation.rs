@@ -30,7 +30,8 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
 
     for (number, existing) in case.input.get("existing")?.as_array()?.iter().enumerate() {
         let name = existing.get("service").and_then(Value::as_str).unwrap_or("other");
-        // Create one service per entry. The case only requires that they are distinct from the new service.
+        // Create one service per entry. The case only requires that they are distinct from the new
+        // service.
         let mut spec = minimal_spec(&format!("{name}-{number}"));
         spec.endpoint.get_or_insert_default().ports.push(parse_port(existing)?);
         add_service(&store, &format!("old-{number}"), spec)?;

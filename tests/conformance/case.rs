@@ -72,8 +72,8 @@ impl Case {
         self.input.as_str().unwrap_or_default()
     }
 
-    /// Compares `result` with the expectation. Returns `None` if the case is skipped, or an error with the line to print
-    /// on a mismatch.
+    /// Compares `result` with the expectation. Returns `None` if the case is skipped, or an error
+    /// with the line to print on a mismatch.
     pub fn check(&self, result: CaseResult) -> Option<Result<(), String>> {
         let actual = match result {
             CaseResult::Unsupported => return None,

@@ -47,7 +47,8 @@ fn volume_to_json(volume: ShortVolume) -> Value {
     }})
 }
 
-/// Handles the few keys that have a dedicated conversion function. Complete files are covered by the compose crate's tests.
+/// Handles the few keys that have a dedicated conversion function. Complete files are covered by
+/// the compose crate's tests.
 fn convert(input: &Value) -> Option<CaseResult> {
     if let Some(network) = input.get("network").and_then(Value::as_str) {
         let explicit_name = input.pointer("/top/name").and_then(Value::as_str);

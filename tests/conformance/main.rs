@@ -1,9 +1,11 @@
-//! Conformance test runner. Checks that this project parses and validates inputs the same way as Docker.
+//! Conformance test runner. Checks that this project parses and validates inputs the same way as
+//! Docker.
 //!
-//! `conformance FILE…` prints one line per failure followed by a summary, and exits with an error if any case fails.
-//! Unknown operations and cases listed in `deviations.md` are skipped. An argument may also be a stack file or a
-//! directory of stack files; the runner reports whether each stack is deployable, or the reason it was rejected. The
-//! sample cases and stacks in this directory also run as unit tests. Invoked by `cargo xtask conformance`.
+//! `conformance FILE…` prints one line per failure followed by a summary, and exits with an error
+//! if any case fails. Unknown operations and cases listed in `deviations.md` are skipped. An
+//! argument may also be a stack file or a directory of stack files; the runner reports whether each
+//! stack is deployable, or the reason it was rejected. The sample cases and stacks in this
+//! directory also run as unit tests. Invoked by `cargo xtask conformance`.
 //!
 //! - [`case`]: case format and result comparison.
 //! - [`value`]: flag values (sizes, durations, names, ports, mounts, images, tokens).
@@ -14,7 +16,8 @@
 //! - [`spec`]: spec validation in the control API.
 //! - [`world`], [`lifecycle`]: orchestration over simulated time.
 #![forbid(unsafe_code)]
-// Malformed cases must be reported as failures instead of panicking, so `unwrap` is only allowed in unit tests.
+// Malformed cases must be reported as failures instead of panicking, so `unwrap` is only allowed in
+// unit tests.
 
 mod allocation;
 mod case;
@@ -86,7 +89,8 @@ struct Report {
 }
 
 impl Report {
-    /// Runs each line of `text` as a case. Fails with the line number if a line is not a valid case.
+    /// Runs each line of `text` as a case. Fails with the line number if a line is not a valid
+    /// case.
     fn run(&mut self, text: &str) -> Result<(), String> {
         let deviations = deviation_ids();
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {

@@ -106,8 +106,9 @@ struct PlacementRequest {
 }
 
 impl ScheduleCase {
-    /// Schedules the requested tasks. The result contains per-node task counts for each service (`s1`) and for its new
-    /// tasks (`s1_added`), the node if only one was selected (`on`), and the number of unscheduled tasks (`pending`).
+    /// Schedules the requested tasks. The result contains per-node task counts for each service
+    /// (`s1`) and for its new tasks (`s1_added`), the node if only one was selected (`on`), and the
+    /// number of unscheduled tasks (`pending`).
     fn schedule(&self) -> Value {
         let mut cluster = self.build_view();
         let mut result = Map::new();
@@ -203,7 +204,8 @@ fn spec_with_reservations(memory_bytes: i64, nano_cpus: i64) -> TaskSpec {
     spec
 }
 
-/// Builds a ready node. Unspecified resources are effectively unlimited, and unrecognized keys become labels.
+/// Builds a ready node. Unspecified resources are effectively unlimited, and unrecognized keys
+/// become labels.
 fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
     let mut node = Node { id: name.to_owned(), ..Node::default() };
     node.status.get_or_insert_default().set_state(NodeState::NodeReady);

@@ -120,7 +120,8 @@ pub fn minimal_spec(name: &str) -> ServiceSpec {
     spec
 }
 
-/// Validates a service spec in Docker's format. Returns `None` if the spec has a field that this function does not convert.
+/// Validates a service spec in Docker's format. Returns `None` if the spec has a field that this
+/// function does not convert.
 fn validate_spec(input: &Value) -> Option<CaseResult> {
     let mut spec = minimal_spec("case");
     for (key, value) in input.as_object()? {

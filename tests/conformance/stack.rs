@@ -1,8 +1,9 @@
 //! Stack file cases: converts each file and submits the result to the control API.
 //!
-//! Leading comments in a file may contain JSON directives: the expected result (`# expect: {"ok": true, "warnings":
-//! []}`), environment variables (`# env: {"TAG": "1"}`), and additional files from the same directory to merge (`# more:
-//! ["b.part"]`). Keys missing from the expectation are not compared.
+//! Leading comments in a file may contain JSON directives: the expected result
+//! (`# expect: {"ok": true, "warnings": []}`), environment variables (`# env: {"TAG": "1"}`), and
+//! additional files from the same directory to merge (`# more: ["b.part"]`). Keys missing from the
+//! expectation are not compared.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,7 +47,8 @@ pub struct Outcome {
     pub verdict: Option<Result<(), String>>,
 }
 
-/// Loads the file and submits it to the control API. Fails if the file is unreadable or has an invalid directive.
+/// Loads the file and submits it to the control API. Fails if the file is unreadable or has an
+/// invalid directive.
 pub fn check(path: &Path) -> Result<Outcome, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let variables: BTreeMap<String, String> = directive(&text, "env: ")?.unwrap_or_default();
@@ -90,7 +92,8 @@ fn load_and_deploy(options: &LoadOptions) -> Result<Stack, String> {
     Ok(stack)
 }
 
-/// Creates the stack's objects, including external ones, in a new cluster through `manager::control`.
+/// Creates the stack's objects, including external ones, in a new cluster through
+/// `manager::control`.
 fn deploy(stack: &Stack) -> Result<(), Status> {
     let control = new_control().ok_or_else(|| Status::internal("failed to create cluster"))?;
     for network in &stack.networks {

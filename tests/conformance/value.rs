@@ -1,4 +1,5 @@
-//! Value parsing and formatting cases: sizes, durations, names, ports, mounts, images, tokens and templates.
+//! Value parsing and formatting cases: sizes, durations, names, ports, mounts, images, tokens and
+//! templates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Simulated single-node cluster without Raft. Time advances in steps, orchestration passes run as they do on a leader,
-//! and the agent reaches the desired state immediately.
+//! Simulated single-node cluster without Raft. Time advances in steps, orchestration passes run as
+//! they do on a leader, and the agent reaches the desired state immediately.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,8 +45,8 @@ pub struct World {
 pub type SimError = String;
 
 impl World {
-    /// Creates a cluster with one node and a service `s` built from `spec`. `exit_code` determines how each task exits;
-    /// `nth` starts at 1.
+    /// Creates a cluster with one node and a service `s` built from `spec`. `exit_code` determines
+    /// how each task exits; `nth` starts at 1.
     pub fn new(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Self, SimError> {
         let store = Store::standalone();
         let now = UnixTime::EPOCH + 1000 * SECOND;

@@ -111,7 +111,8 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Starts the agent from the node's on-disk and kernel state. The session is established when a manager is reachable.
+    /// Starts the agent from the node's on-disk and kernel state. The session is established when a
+    /// manager is reachable.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let cancel = CancellationToken::new();
         let tracker = TaskTracker::new();
@@ -240,7 +241,8 @@ impl Agent {
         self.session.clone()
     }
 
-    /// Returns a receiver that holds the error message once an agent component has failed. The node must then shut down.
+    /// Returns a receiver that holds the error message once an agent component has failed. The node
+    /// must then shut down.
     pub fn fatal_error(&self) -> watch::Receiver<Option<String>> {
         self.fatal_error.subscribe()
     }
@@ -323,8 +325,8 @@ async fn restore_networks(
     (networks, cache)
 }
 
-/// Removes all task containers when the node leaves its cluster. The agent must be stopped first. Returns the errors for
-/// containers that could not be removed.
+/// Removes all task containers when the node leaves its cluster. The agent must be stopped first.
+/// Returns the errors for containers that could not be removed.
 pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     let mut failures = Vec::new();
     for container in engine.list() {
@@ -337,7 +339,8 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     failures
 }
 
-/// Lifts all fences and deletes incomplete copies when the node leaves its cluster. Active copies become ordinary volumes.
+/// Lifts all fences and deletes incomplete copies when the node leaves its cluster. Active copies
+/// become ordinary volumes.
 pub async fn end_volume_operations(engine: &Engine) -> Result<(), EngineError> {
     let copies = engine.volumes().copies().await?;
     for (name, copy) in copies.active {
@@ -406,8 +409,8 @@ impl ActorSupervisor<'_> {
     }
 }
 
-/// Containers and sandboxes of tasks that are not in the task store. They are left behind if the daemon is killed while
-/// creating or removing them.
+/// Containers and sandboxes of tasks that are not in the task store. They are left behind if the
+/// daemon is killed while creating or removing them.
 struct Orphans {
     containers: Vec<String>,
     sandboxes: Vec<IdBuf<Task>>,

@@ -1,5 +1,5 @@
-//! The node's assignment set. A `COMPLETE` message replaces the set and an `INCREMENTAL` message modifies it. This
-//! module does no I/O; secrets are held only in memory.
+//! The node's assignment set. A `COMPLETE` message replaces the set and an `INCREMENTAL` message
+//! modifies it. This module does no I/O; secrets are held only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ pub type ById<K, V> = BTreeMap<IdBuf<K>, Arc<V>>;
 /// Endpoints by their key, which is not the ID of a stored object.
 pub type Endpoints = BTreeMap<String, Arc<EndpointAssignment>>;
 
-/// Error for a gap in the assignment stream. The caller must reopen the stream, which then starts with a complete message.
+/// Error for a gap in the assignment stream. The caller must reopen the stream, which then starts
+/// with a complete message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("assignments apply to version {applies_to}, this node has {current}")]
 pub struct VersionGap {
@@ -68,7 +69,8 @@ pub struct Assignments {
 }
 
 impl Assignments {
-    /// Applies a message. Fails without changes if an incremental message does not follow the current version.
+    /// Applies a message. Fails without changes if an incremental message does not follow the
+    /// current version.
     pub fn apply(&mut self, message: AssignmentsMessage) -> Result<(), VersionGap> {
         match message.r#type() {
             Type::Complete => {

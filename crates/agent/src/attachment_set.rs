@@ -1,4 +1,5 @@
-//! The container attachments on this node, shared with the networking code so that it keeps the attached networks up.
+//! The container attachments on this node, shared with the networking code so that it keeps the
+//! attached networks up.
 
 use std::sync::Arc;
 

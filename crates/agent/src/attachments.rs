@@ -1,8 +1,10 @@
-//! Attaches standalone containers to attachable cluster networks. The managers allocate the addresses.
+//! Attaches standalone containers to attachable cluster networks. The managers allocate the
+//! addresses.
 //!
-//! The node always sends its complete attachment list: on every change, on every new session, and after every call with
-//! an unknown outcome. Unused addresses are therefore released as soon as a manager responds. The list is kept when the
-//! node leaves or joins a cluster. Nothing is sent until [`Attachments::restore`] has initialized it.
+//! The node always sends its complete attachment list: on every change, on every new session, and
+//! after every call with an unknown outcome. Unused addresses are therefore released as soon as a
+//! manager responds. The list is kept when the node leaves or joins a cluster. Nothing is sent
+//! until [`Attachments::restore`] has initialized it.
 //!
 //! An attachment is *detached* when its container leaves the network. It is *revoked* when the
 //! managers reject it, or when the node leaves the cluster: its container is then still connected,
@@ -84,7 +86,8 @@ pub struct Attachments {
 #[derive(Default)]
 struct Shared {
     attachment_set: AttachmentSet,
-    /// Revoked attachments with the reason for each. The caller of `wait_revoked` must disconnect these containers.
+    /// Revoked attachments with the reason for each. The caller of `wait_revoked` must disconnect
+    /// these containers.
     revoked: watch::Sender<Vec<(ContainerAttachment, String)>>,
     /// Handle to the running agent. `None` while the node is not a cluster member.
     agent: watch::Sender<Option<AgentHandle>>,
@@ -123,8 +126,8 @@ impl Attachments {
         self.shared.sync_needed.notify_one();
     }
 
-    /// Attaches a container to a network, which is up when this function returns. The attachment may refer to the
-    /// network by name and may omit the address.
+    /// Attaches a container to a network, which is up when this function returns. The attachment
+    /// may refer to the network by name and may omit the address.
     pub async fn attach(
         &self,
         attachment: ContainerAttachment,
@@ -139,7 +142,8 @@ impl Attachments {
             Err(_elapsed) => Err(last_error.lock().clone()),
         };
         if allocated.is_err() {
-            // A manager may have allocated an address even though the call failed or timed out. Sync again to release it.
+            // A manager may have allocated an address even though the call failed or timed out.
+            // Sync again to release it.
             self.shared.sync_needed.notify_one();
         }
         let attachment = allocated?;
@@ -229,7 +233,8 @@ impl Attachments {
         self.shared.revoked.send_modify(|revoked| revoked.extend(attachments));
     }
 
-    /// Requests an allocation, retrying transient errors. Stores the most recent transient error in `last_error`.
+    /// Requests an allocation, retrying transient errors. Stores the most recent transient error in
+    /// `last_error`.
     async fn allocate(
         &self,
         agent: &AgentHandle,
@@ -237,7 +242,8 @@ impl Attachments {
         last_error: &Mutex<AttachmentError>,
     ) -> Result<ContainerAttachment, AttachmentError> {
         let mut list = self.shared.attachment_set.entries.subscribe();
-        // Wait for the restored list, because the managers release every address that the request omits.
+        // Wait for the restored list, because the managers release every address that the request
+        // omits.
         let _ = list.wait_for(Option::is_some).await;
 
         let mut session = agent.session.clone();
@@ -383,7 +389,8 @@ impl Attachments {
         true
     }
 
-    /// Revokes all attachments when the node is removed, because its addresses may then be reallocated.
+    /// Revokes all attachments when the node is removed, because its addresses may then be
+    /// reallocated.
     async fn revoke_on_node_removal(&self, agent: &AgentHandle) {
         let mut session = agent.session.clone();
         if session.wait_for(|state| state.removal_reason.is_some()).await.is_ok() {

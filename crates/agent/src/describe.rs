@@ -1,5 +1,5 @@
-//! Builds the node description for the managers. Kernel values are read each time, because the hostname may be set late
-//! and memory and CPUs can be hot-plugged.
+//! Builds the node description for the managers. Kernel values are read each time, because the
+//! hostname may be set late and memory and CPUs can be hot-plugged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 /// Nano-CPUs per CPU.
 const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
-/// Memory changes are reported only if they exceed `1 / MEMORY_CHANGE_DIVISOR` of the total, because VM ballooning
-/// causes frequent small changes.
+/// Memory changes are reported only if they exceed `1 / MEMORY_CHANGE_DIVISOR` of the total,
+/// because VM ballooning causes frequent small changes.
 const MEMORY_CHANGE_DIVISOR: u64 = 64;
 const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 

@@ -1,5 +1,5 @@
-//! Monitors free disk space. Logs a warning before a disk fills up, reports disk pressure to the managers through the
-//! agent, and maintains the space reserved for critical writes.
+//! Monitors free disk space. Logs a warning before a disk fills up, reports disk pressure to the
+//! managers through the agent, and maintains the space reserved for critical writes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 /// Polling interval. Short enough to detect a disk filling at 100 MB/s before it is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Monitors the filesystems of `dirs` until canceled. The receiver reports the filesystem under the most pressure.
+/// Monitors the filesystems of `dirs` until canceled. The receiver reports the filesystem under the
+/// most pressure.
 pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver<DiskPressure> {
     let (sender, receiver) = watch::channel(DiskPressure::default());
     tokio::spawn(async move {
@@ -44,8 +45,8 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
 fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     let mut disks = BTreeMap::new(); // One directory per device.
     for dir in dirs {
-        // Skip a directory that does not exist yet. It will be created on the filesystem of another entry, or mounted
-        // before use.
+        // Skip a directory that does not exist yet. It will be created on the filesystem of another
+        // entry, or mounted before use.
         if let Ok(metadata) = dir.metadata() {
             disks.entry(metadata.dev()).or_insert(dir);
         }
@@ -65,7 +66,8 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes))
 }
 
-/// Returns whether the pressure level changed or, under pressure, the free space changed by more than 25% since the last report.
+/// Returns whether the pressure level changed or, under pressure, the free space changed by more
+/// than 25% since the last report.
 fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
     let Some(reported) = reported else { return true };
     if reported.level() != space.level() {

@@ -1,5 +1,6 @@
-//! The agent's part of a host shutdown: notifies the managers, and stops tasks after removing them from load balancing.
-//! Every wait for the managers is bounded, because they may be shutting down too.
+//! The agent's part of a host shutdown: notifies the managers, and stops tasks after removing them
+//! from load balancing. Every wait for the managers is bounded, because they may be shutting down
+//! too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,13 +51,14 @@ impl HostShutdown {
         self.wait_for_managers().await;
     }
 
-    /// Stops all tasks except those in `running`, which wait for [`Self::stop_task`]. No task starts afterwards.
+    /// Stops all tasks except those in `running`, which wait for [`Self::stop_task`]. No task
+    /// starts afterwards.
     pub fn begin(&self, running: BTreeSet<IdBuf<Task>>) {
         self.gate.begin(running);
     }
 
-    /// Removes a task from load balancing and stops it. If no manager is reachable, the task cannot be drained and is left
-    /// running, and the caller must stop its container.
+    /// Removes a task from load balancing and stops it. If no manager is reachable, the task cannot
+    /// be drained and is left running, and the caller must stop its container.
     pub async fn stop_task(&self, task_id: &Id<Task>) {
         if self.wait_for_managers().await {
             self.gate.release(task_id);
@@ -64,7 +66,8 @@ impl HostShutdown {
         }
     }
 
-    /// Waits until the managers have the final status of the task, so that they replace it without delay.
+    /// Waits until the managers have the final status of the task, so that they replace it without
+    /// delay.
     pub async fn wait_reported(&self, task_id: &Id<Task>) {
         let reported = async {
             self.status_queue.wait_terminated(task_id).await;

@@ -30,13 +30,15 @@ use crate::networks::Networks;
 use crate::networks::drain::{AppliedVersion, ProxyState};
 use crate::session_state::SessionState;
 
-/// Time for which a heartbeat waits for the proxy's traffic. A late result is sent with the next heartbeat.
+/// Time for which a heartbeat waits for the proxy's traffic. A late result is sent with the next
+/// heartbeat.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which a scrape waits for the supervisor.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a host shutdown waits for the proxy's connections after the tasks have stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of the error in the node's description. It can quote the proxy, and the managers reject a large description.
+/// Maximum size of the error in the node's description. It can quote the proxy, and the managers
+/// reject a large description.
 const MAX_ERROR_BYTES: usize = 1024;
 
 /// Configuration of the node's HTTP proxy.
@@ -161,7 +163,8 @@ impl HttpProxy {
         self.shared.traffic.lock().take()
     }
 
-    /// Closes the proxy's ports, so that clients connect to other nodes. Requests in progress continue.
+    /// Closes the proxy's ports, so that clients connect to other nodes. Requests in progress
+    /// continue.
     pub fn begin_host_shutdown(&self) {
         self.shared.host_shutdown.cancel();
     }
@@ -202,7 +205,8 @@ impl HttpProxy {
             tokio::select! {
                 () = cancel.cancelled() => return,
                 Ok(()) = inputs.assignments.changed() => {}
-                // The proxy may be waiting for the ingress network, or that network may have been replaced.
+                // The proxy may be waiting for the ingress network, or that network may have been
+                // replaced.
                 Ok(()) = networks_applied.changed(), if is_assigned => {}
                 () = self.shared.exited.notified() => {}
                 () = self.shared.host_shutdown.cancelled(), if !is_shutting_down => {}

@@ -1,7 +1,8 @@
-//! The node agent. Runs the tasks assigned by the managers and keeps them running while no manager is reachable.
-//! Restarts, placement and address allocation are decided by the managers.
+//! The node agent. Runs the tasks assigned by the managers and keeps them running while no manager
+//! is reachable. Restarts, placement and address allocation are decided by the managers.
 //!
-//! - [`session`](mod@session): the connection to the managers; [`assignment`]: the current assignments.
+//! - [`session`](mod@session): the connection to the managers; [`assignment`]: the current
+//!   assignments.
 //! - [`tasks`]: one actor per task, which drives its container and reports its status.
 //! - [`networks`]: reconciles the node's networks and DNS records with the assignments.
 //! - [`http_proxy`]: runs and configures `swarmd-proxy`.

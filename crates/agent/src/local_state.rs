@@ -1,4 +1,5 @@
-//! This node's view of its assigned tasks and networks, for requests served without contacting a manager.
+//! This node's view of its assigned tasks and networks, for requests served without contacting a
+//! manager.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Publishes container logs to the managers. Listens for log subscriptions and responds to each with the log lines of
-//! the matching local tasks, or with the access log of the HTTP proxy.
+//! Publishes container logs to the managers. Listens for log subscriptions and responds to each
+//! with the log lines of the matching local tasks, or with the access log of the HTTP proxy.
 
 mod access_log;
 
@@ -32,17 +32,18 @@ use crate::tasks::task_id_of;
 
 /// Container label that holds the service ID.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
-/// Maximum number of lines per message. A line or partial line has at most 16 KiB of data and 32 KiB of attributes, so a
-/// message is within the 4 MiB gRPC limit.
+/// Maximum number of lines per message. A line or partial line has at most 16 KiB of data and 32
+/// KiB of attributes, so a message is within the 4 MiB gRPC limit.
 const MAX_BATCH_LINES: usize = 60;
-/// Number of messages buffered for a slow manager. A full queue blocks the log readers but not the containers.
+/// Number of messages buffered for a slow manager. A full queue blocks the log readers but not the
+/// containers.
 const QUEUE_SIZE: usize = 16;
 /// Delay before reopening a subscription stream that closed during a session.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Polling interval while waiting for the container of a followed task.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout for a followed task's container to be created, which may require an image pull. If no container appears in
-/// time, the subscriber receives a read error.
+/// Timeout for a followed task's container to be created, which may require an image pull. If no
+/// container appears in time, the subscriber receives a read error.
 const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The logs of one node.

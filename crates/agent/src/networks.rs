@@ -49,7 +49,8 @@ use crate::networks::in_flight::InFlight;
 use crate::networks::plan::PlanError;
 use crate::networks::refcount::{NETWORK_TIMEOUT, NetworkRefs};
 
-/// Interval at which failed updates are retried, unused networks are removed and the tunnel process is checked.
+/// Interval at which failed updates are retried, unused networks are removed and the tunnel process
+/// is checked.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which unchanged assignments are applied again if no update has failed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
@@ -64,7 +65,8 @@ struct LastApplied {
 }
 
 impl LastApplied {
-    /// Returns whether applying `assignments`, which takes time proportional to the size of the cluster, can be skipped.
+    /// Returns whether applying `assignments`, which takes time proportional to the size of the
+    /// cluster, can be skipped.
     fn is_current(&self, assignments: &Assignments) -> bool {
         self.completed.as_ref().is_some_and(|(version, applied_at)| {
             *version == AppliedVersion::of(assignments) && applied_at.elapsed() < RESYNC_INTERVAL
@@ -125,7 +127,8 @@ pub struct SandboxSpec {
     /// Name of the task's stack, or `None` if the task is not part of a stack.
     pub stack: Option<String>,
     pub dns: DnsConfig,
-    /// Whether the sandbox was created by a previous daemon, in which case it is restored without waiting for the managers.
+    /// Whether the sandbox was created by a previous daemon, in which case it is restored without
+    /// waiting for the managers.
     pub resumed: bool,
 }
 
@@ -199,7 +202,8 @@ impl Networks {
         &self.shared.sandboxes
     }
 
-    /// Waits until a network and its DNS records are set up on this node and the network contains `address`.
+    /// Waits until a network and its DNS records are set up on this node and the network contains
+    /// `address`.
     pub(crate) async fn wait_ready(
         &self,
         id: &Id<Network>,
@@ -238,7 +242,8 @@ impl Networks {
         self.apply(cached, &mut LastApplied::default()).await;
     }
 
-    /// Applies assignment changes and monitors the host until canceled. The networks are left in place on exit.
+    /// Applies assignment changes and monitors the host until canceled. The networks are left in
+    /// place on exit.
     pub async fn run(
         self,
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -330,7 +335,8 @@ impl Networks {
             let outcome = self.apply_network(assignments, network, last_applied).await;
             is_complete &= outcome.is_ok();
 
-            // Update DNS records after the routes to their addresses. The next repair retries on failure.
+            // Update DNS records after the routes to their addresses. The next repair retries on
+            // failure.
             if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
                 is_complete = false;
                 tracing::warn!(
@@ -354,7 +360,8 @@ impl Networks {
         };
     }
 
-    /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
+    /// Removes networks that are no longer assigned. Must run before new networks are applied,
+    /// because they may reuse a VNI.
     async fn remove_stale(&self, assignments: &Assignments, last_applied: &mut LastApplied) {
         if let Err(error) = self.sandboxes().remove_unused_instances().await {
             tracing::warn!(%error, "failed to remove unused network instances");
@@ -472,8 +479,8 @@ impl Networks {
         Ok(sandbox)
     }
 
-    /// Forwards host ports to a task's existing sandbox. This is separate from creating the sandbox, because another
-    /// task may hold the ports until this task starts.
+    /// Forwards host ports to a task's existing sandbox. This is separate from creating the
+    /// sandbox, because another task may hold the ports until this task starts.
     pub async fn publish_ports(
         &self,
         task_id: &Id<Task>,

@@ -1,7 +1,8 @@
-//! gRPC service for other nodes, served over mTLS: image lookup, blob transfer and network diagnostics.
+//! gRPC service for other nodes, served over mTLS: image lookup, blob transfer and network
+//! diagnostics.
 //!
-//! Only peers listed in the assignments are authorized, so removed nodes are denied. The receiver verifies each blob
-//! against its digest.
+//! Only peers listed in the assignments are authorized, so removed nodes are denied. The receiver
+//! verifies each blob against its digest.
 
 mod trust;
 

@@ -1,6 +1,8 @@
-//! Dispatcher session: registers the node, sends heartbeats and task statuses, and receives assignments.
+//! Dispatcher session: registers the node, sends heartbeats and task statuses, and receives
+//! assignments.
 //!
-//! If a session fails, tasks keep running while the agent opens a new session with any reachable manager.
+//! If a session fails, tasks keep running while the agent opens a new session with any reachable
+//! manager.
 
 mod retry;
 mod status_reporter;
@@ -41,18 +43,19 @@ use crate::usage::{self, UsageFeed};
 
 /// Timeout for a call, after which the session is closed and another manager is tried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of heartbeat periods without a response after which the session is closed. The node must reach another manager
-/// before it misses four heartbeats, or its running tasks are rescheduled.
+/// Number of heartbeat periods without a response after which the session is closed. The node must
+/// reach another manager before it misses four heartbeats, or its running tasks are rescheduled.
 const MAX_MISSED_HEARTBEATS: u32 = 2;
-/// Maximum message size in bytes. The first message contains all of the node's assignments, which may be thousands of
-/// tasks with their secrets and configs.
+/// Maximum message size in bytes. The first message contains all of the node's assignments, which
+/// may be thousands of tasks with their secrets and configs.
 const MAX_MESSAGE_SIZE: usize = 64 << 20;
-/// Interval at which heartbeats include the node description. Memory and CPUs can be hot-plugged, and the hostname may
-/// be set after startup.
+/// Interval at which heartbeats include the node description. Memory and CPUs can be hot-plugged,
+/// and the hostname may be set after startup.
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// Heartbeat period until the managers have recorded a host shutdown. They store at most one heartbeat per second.
+/// Heartbeat period until the managers have recorded a host shutdown. They store at most one
+/// heartbeat per second.
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Inputs of a session, and the channels on which it publishes updates from the managers.
@@ -89,7 +92,8 @@ impl SessionConfig {
         }
     }
 
-    /// Resolves when a heartbeat must report a host shutdown that the managers have not recorded yet.
+    /// Resolves when a heartbeat must report a host shutdown that the managers have not recorded
+    /// yet.
     async fn announcement_due(&self) {
         if !self.shutting_down.is_cancelled() {
             return self.shutting_down.cancelled().await;
@@ -104,8 +108,9 @@ impl SessionConfig {
 
 /// Maintains a session until canceled.
 ///
-/// A node that was removed from the cluster stops its tasks, which have already been rescheduled, and keeps retrying.
-/// `info` reports the removal, and the user must run `leave` to clear the membership.
+/// A node that was removed from the cluster stops its tasks, which have already been rescheduled,
+/// and keeps retrying. `info` reports the removal, and the user must run `leave` to clear the
+/// membership.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     let mut backoff = BACKOFF.delays();
     let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
@@ -147,7 +152,8 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     }
 }
 
-/// Clears the assignments, which stops all tasks, if `status` says that the node was removed from the cluster.
+/// Clears the assignments, which stops all tasks, if `status` says that the node was removed from
+/// the cluster.
 fn handle_removal(config: &SessionConfig, status: &Status) {
     if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
         let reason = status.message().to_owned();
@@ -233,7 +239,8 @@ enum Trigger {
     DescriptionChanged,
 }
 
-/// Cached TLS information of an identity. Determining the issuer verifies a signature, which is too slow for every heartbeat.
+/// Cached TLS information of an identity. Determining the issuer verifies a signature, which is too
+/// slow for every heartbeat.
 struct TlsReport {
     identity: Arc<swarm_ca::Identity>,
     info: swarm_api::NodeTlsInfo,
@@ -252,8 +259,8 @@ impl TlsReport {
     }
 }
 
-/// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels, disk pressure or host
-/// network change. Each response renews the singleton lease.
+/// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels, disk
+/// pressure or host network change. Each response renews the singleton lease.
 async fn send_heartbeats(
     config: &SessionConfig,
     mut client: DispatcherClient<Channel>,
@@ -324,8 +331,8 @@ async fn send_heartbeats(
             problems: problems.lock().take(),
         };
 
-        // Measure the lease from the send time. The managers measure from the receive time, so the lease always expires
-        // here first.
+        // Measure the lease from the send time. The managers measure from the receive time, so the
+        // lease always expires here first.
         let sent_at = Instant::now();
         let call_timeout = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
         let response = with_timeout(call_timeout, client.heartbeat(request)).await?.into_inner();

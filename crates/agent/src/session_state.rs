@@ -1,4 +1,5 @@
-//! Session state shared with the rest of the node: the current connection and the latest message from the managers.
+//! Session state shared with the rest of the node: the current connection and the latest message
+//! from the managers.
 
 use swarm_api::id::Id;
 use swarm_api::{ApiClient, Node};
@@ -31,8 +32,8 @@ impl SessionState {
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
-    /// Returns whether the node is a manager according to the latest session message. The node's certificate cannot be
-    /// used for this, because it may predate a demotion.
+    /// Returns whether the node is a manager according to the latest session message. The node's
+    /// certificate cannot be used for this, because it may predate a demotion.
     pub fn is_manager(&self, node_id: &Id<Node>) -> bool {
         let mut managers = self.message.iter().flat_map(|message| &message.managers);
         managers.any(|manager| manager.node_id == node_id.as_str())
@@ -43,8 +44,8 @@ impl SessionState {
     }
 }
 
-/// Waits until the session differs from `current` and returns the new connection, or `None` if it was closed. Never
-/// returns after the agent has stopped.
+/// Waits until the session differs from `current` and returns the new connection, or `None` if it
+/// was closed. Never returns after the agent has stopped.
 pub async fn next_connection(
     state: &mut watch::Receiver<SessionState>,
     current: Option<&Connection>,

@@ -1,4 +1,5 @@
-//! Task execution. Each task has an actor that drives its container through its lifecycle and reports the status.
+//! Task execution. Each task has an actor that drives its container through its lifecycle and
+//! reports the status.
 
 pub mod container;
 pub mod controller;

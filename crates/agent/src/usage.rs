@@ -1,5 +1,5 @@
-//! Resource usage of the node and its tasks. All tasks are sampled together and independently of the session, so a
-//! heartbeat sends the latest sample without blocking.
+//! Resource usage of the node and its tasks. All tasks are sampled together and independently of
+//! the session, so a heartbeat sends the latest sample without blocking.
 
 mod host;
 
@@ -104,8 +104,8 @@ struct Reading {
 }
 
 impl Reading {
-    /// Returns the usage since an earlier reading. Tasks that started after that reading are omitted, because they have
-    /// no average yet.
+    /// Returns the usage since an earlier reading. Tasks that started after that reading are
+    /// omitted, because they have no average yet.
     fn usage_since(&self, previous: &Self) -> UsageReport {
         let elapsed = self.taken_at.duration_since(previous.taken_at);
 

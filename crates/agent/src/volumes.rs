@@ -1,11 +1,13 @@
-//! Managed volumes on this node. Every action is derived from the assignments and the disk, so any step can be
-//! repeated after a crash.
+//! Managed volumes on this node. Every action is derived from the assignments and the disk, so any
+//! step can be repeated after a crash.
 //!
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
-//! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a move; `backup`; `restore`.
+//! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
+//!   move; `backup`; `restore`.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
-//! - `binding`: the wait of a task for its copies; `predecessor`: its wait for stopping tasks that use them.
+//! - `binding`: the wait of a task for its copies; `predecessor`: its wait for stopping tasks that
+//!   use them.
 
 mod backup;
 mod binding;
@@ -73,7 +75,8 @@ impl Volumes {
         binding::wait(&self.context, bindings, on_wait).await;
     }
 
-    /// Waits until no stopping task of the same service uses a volume of `task`. `on_wait` receives a status message.
+    /// Waits until no stopping task of the same service uses a volume of `task`. `on_wait` receives
+    /// a status message.
     pub(crate) async fn wait_for_predecessors(
         &self,
         task: &swarm_api::Task,

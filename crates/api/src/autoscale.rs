@@ -134,7 +134,8 @@ impl Service {
         !self.is_wakeable() && self.replicas() == Some(0)
     }
 
-    /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
+    /// Returns the node that ran `slot` before the service was last scaled to zero by the
+    /// autoscaler.
     pub fn node_before_sleep(&self, slot: u64) -> Option<&Id<Node>> {
         // The event that put the service to sleep precedes the last one that started from zero.
         let woken = self.scale_events.iter().rposition(|event| event.from == 0)?;

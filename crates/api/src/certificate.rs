@@ -98,7 +98,8 @@ impl IssuedCertificate {
         self.expires_at().saturating_duration_since(valid_from)
     }
 
-    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is due earlier.
+    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is
+    /// due earlier.
     pub fn expiring_at(&self) -> UnixTime {
         self.expires_at() - (self.lifetime() / 6).min(MAX_EXPIRY_WARNING)
     }

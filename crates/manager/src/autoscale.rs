@@ -1,8 +1,9 @@
-//! Autoscaling of replicated services by CPU usage and request rate. `sleep` scales between zero and one replica.
+//! Autoscaling of replicated services by CPU usage and request rate. `sleep` scales between zero
+//! and one replica.
 //!
-//! [`Scaler::decide`] depends only on the load, its earlier recommendations and the current time. [`Autoscaler`] applies each
-//! decision like `service scale` and records the reason. Runs on the leader; a new leader waits until it has collected
-//! its own samples.
+//! [`Scaler::decide`] depends only on the load, its earlier recommendations and the current time.
+//! [`Autoscaler`] applies each decision like `service scale` and records the reason. Runs on the
+//! leader; a new leader waits until it has collected its own samples.
 
 mod sleep;
 mod target;
@@ -190,8 +191,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Returns the replica count after each evaluation, ten seconds apart, for the given per-task CPU percentages. The
-    /// target is 60%.
+    /// Returns the replica count after each evaluation, ten seconds apart, for the given per-task
+    /// CPU percentages. The target is 60%.
     fn simulate(replicas: u64, percents: &[u64]) -> Vec<u64> {
         let store = Store::standalone();
         let autoscale = Autoscale {
@@ -262,8 +263,8 @@ mod tests {
         assert_eq!(simulate(5, &[500, 500, 500, 500]), [6, 6, 6, 6]);
     }
 
-    /// Returns the count to which a service with `min=0` and a target of 10 requests per second is scaled just after it
-    /// was woken.
+    /// Returns the count to which a service with `min=0` and a target of 10 requests per second is
+    /// scaled just after it was woken.
     fn scale_by_requests(replicas: u64, routes: usize, requests_per_second: f64) -> Option<u64> {
         let spec = Some(ServiceSpec {
             mode: Some(Mode::Replicated(ReplicatedMode { replicas })),

@@ -1,4 +1,5 @@
-//! Leader-only components, which are started for each term, and request forwarding from followers to the leader.
+//! Leader-only components, which are started for each term, and request forwarding from followers
+//! to the leader.
 
 pub(crate) mod audit_forwarder;
 pub(crate) mod bootstrap;

@@ -1,7 +1,7 @@
 //! The manager's public interface: startup, gRPC routes and shutdown.
 //!
-//! [`Manager`] owns the Raft replica, the leadership lifecycle and the Raft join. It does not open listeners; the node
-//! does, and inserts the [`swarm_ca::Caller`] into each request.
+//! [`Manager`] owns the Raft replica, the leadership lifecycle and the Raft join. It does not open
+//! listeners; the node does, and inserts the [`swarm_ca::Caller`] into each request.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -59,7 +59,8 @@ pub struct ManagerConfig {
     pub data_keys: DataKeys,
     /// Wall clock.
     pub clock: Clock,
-    /// Current addresses of managers that have moved. Shared with the [`crate::raft::discovery`] RPC handler.
+    /// Current addresses of managers that have moved. Shared with the [`crate::raft::discovery`]
+    /// RPC handler.
     pub address_book: AddressBook,
     /// Key and snapshot storage. `None` disables both.
     pub storage: Option<NodeStorage>,
@@ -148,9 +149,9 @@ struct ManagerInner {
 }
 
 impl Manager {
-    /// Opens the store and starts the manager. When bootstrapping, returns once the cluster exists. Otherwise the caller
-    /// must start serving and then call [`Manager::wait_until_ready`], because joining requires the other managers to
-    /// reach this manager's listener.
+    /// Opens the store and starts the manager. When bootstrapping, returns once the cluster exists.
+    /// Otherwise the caller must start serving and then call [`Manager::wait_until_ready`], because
+    /// joining requires the other managers to reach this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
 
@@ -338,14 +339,15 @@ impl Manager {
         });
     }
 
-    /// Returns the gRPC services, wrapped with authorization and leader forwarding. The node's listeners must insert the
-    /// [`swarm_ca::Caller`] into each request's extensions.
+    /// Returns the gRPC services, wrapped with authorization and leader forwarding. The node's
+    /// listeners must insert the [`swarm_ca::Caller`] into each request's extensions.
     pub fn routes(&self) -> Routes {
         routes::routes(&self.0)
     }
 
-    /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does
-    /// not contribute to fault tolerance. Returns [`ManagerError::NotReady`] after `timeout`.
+    /// Waits until this manager is a voter, a leader is known and requests can be served. Until
+    /// then, the manager does not contribute to fault tolerance. Returns [`ManagerError::NotReady`]
+    /// after `timeout`.
     pub async fn wait_until_ready(&self, timeout: Duration) -> Result<(), ManagerError> {
         let mut leader_state = self.0.leader_state.clone();
         let mut join_status = self.0.join_status.clone();
@@ -365,7 +367,8 @@ impl Manager {
         self.0.not_ready.message()
     }
 
-    /// Announces this manager to `addrs`, and adds them to the addresses that it retries until it has joined the Raft group.
+    /// Announces this manager to `addrs`, and adds them to the addresses that it retries until it
+    /// has joined the Raft group.
     pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
         let group = self.0.replica.watch_members().borrow().clone();
         let targets = addrs.iter().map(AnnounceTarget::any_manager).collect();
@@ -374,8 +377,8 @@ impl Manager {
         results
     }
 
-    /// Records an address announced by another manager. Fails unless the caller is authenticated as a manager;
-    /// announcements from non-members are ignored.
+    /// Records an address announced by another manager. Fails unless the caller is authenticated as
+    /// a manager; announcements from non-members are ignored.
     pub fn handle_announcement(&self, caller: &Caller, addr: &str) -> Result<(), tonic::Status> {
         let cluster_id = self.0.credentials.identity().cluster_id.clone();
         Authorizer::new(self.store(), cluster_id).authorize(caller, RequiredRole::RaftPeers)?;
@@ -413,8 +416,8 @@ impl Manager {
         managers
     }
 
-    /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits are skipped if the
-    /// subscription falls behind.
+    /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits
+    /// are skipped if the subscription falls behind.
     pub async fn watch_leader_commits(&self, mut on_commit: impl FnMut(&Commit)) {
         let mut events = self.store().subscribe();
         let cancel = self.0.cancel.clone();
@@ -430,8 +433,8 @@ impl Manager {
         }
     }
 
-    /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the members if available,
-    /// otherwise the local view.
+    /// Returns the effect of removing this manager on the quorum. Uses the leader's view of the
+    /// members if available, otherwise the local view.
     pub async fn removal_impact(&self) -> RemovalImpact {
         let local_node_id = IdBuf::new(&self.0.credentials.identity().node_id);
         let state = self.0.leader_state.borrow().clone();
@@ -451,7 +454,8 @@ impl Manager {
         self.0.replica.store()
     }
 
-    /// Returns a receiver that is set to the reason for a fatal error. The node must then shut down.
+    /// Returns a receiver that is set to the reason for a fatal error. The node must then shut
+    /// down.
     pub fn watch_fatal_error(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal_error.subscribe()
     }

@@ -1,5 +1,5 @@
-//! Exports the leadership lifecycle for `tests/sim` and `tests/fleet`, which run it on any replica without listeners or
-//! certificates.
+//! Exports the leadership lifecycle for `tests/sim` and `tests/fleet`, which run it on any replica
+//! without listeners or certificates.
 
 use tonic::service::Routes;
 

@@ -1,5 +1,5 @@
-//! Parses user-supplied addresses: an IP address or interface name with an optional port. If no address is specified,
-//! the host's only address is used.
+//! Parses user-supplied addresses: an IP address or interface name with an optional port. If no
+//! address is specified, the host's only address is used.
 
 pub mod node;
 
@@ -61,8 +61,8 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// Returns the source address of the IPv4 route to `remote` (`HOST:PORT`), unless it is a loopback address. No packet is
-/// sent to `remote`.
+/// Returns the source address of the IPv4 route to `remote` (`HOST:PORT`), unless it is a loopback
+/// address. No packet is sent to `remote`.
 pub async fn source_addr(remote: &str) -> Option<IpAddr> {
     let remote = tokio::net::lookup_host(remote).await.ok()?.find(SocketAddr::is_ipv4)?;
 
@@ -74,7 +74,8 @@ pub async fn source_addr(remote: &str) -> Option<IpAddr> {
     if source.is_loopback() { None } else { Some(source) }
 }
 
-/// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`, `[2001:db8::1]:2377`.
+/// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`,
+/// `[2001:db8::1]:2377`.
 pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, AddressError> {
     if let Ok(socket) = text.parse::<SocketAddr>() {
         return Ok(socket);
@@ -103,8 +104,8 @@ pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, Add
     }
 }
 
-/// Returns the address to advertise to other nodes: `explicit` if set, otherwise the listen address unless it is a
-/// wildcard, otherwise the host's only address.
+/// Returns the address to advertise to other nodes: `explicit` if set, otherwise the listen address
+/// unless it is a wildcard, otherwise the host's only address.
 pub fn advertise_addr(
     explicit: Option<&str>,
     listen: SocketAddr,

@@ -1,6 +1,8 @@
-//! Command-line flags of the daemon. The defaults are suitable for a host that runs a single daemon.
+//! Command-line flags of the daemon. The defaults are suitable for a host that runs a single
+//! daemon.
 //!
-//! Each flag is also a key of the configuration file, unless `config/key.rs` lists it as an exception.
+//! Each flag is also a key of the configuration file, unless `config/key.rs` lists it as an
+//! exception.
 
 mod docker_api;
 mod network;
@@ -26,14 +28,15 @@ const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/dock
 #[derive(Debug, Parser)]
 #[command(name = "swarmd", version, about)]
 pub struct Args {
-    /// Configuration file in TOML format, whose keys are the names of these flags. Flags and environment variables
-    /// override it (default: /etc/swarmd/config.toml, if it exists)
+    /// Configuration file in TOML format, whose keys are the names of these flags. Flags and
+    /// environment variables override it (default: /etc/swarmd/config.toml, if it exists)
     #[arg(long, env = "SWARMD_CONFIG", value_name = "PATH")]
     pub config: Option<PathBuf>,
     /// Validate the configuration and exit
     #[arg(long)]
     pub validate: bool,
-    /// Print the configuration file that corresponds to Docker's daemon.json and exit (default: /etc/docker/daemon.json)
+    /// Print the configuration file that corresponds to Docker's daemon.json and exit (default:
+    /// /etc/docker/daemon.json)
     #[arg(long, value_name = "PATH", num_args = 0..=1, conflicts_with = "validate")]
     #[arg(default_missing_value = "/etc/docker/daemon.json")]
     pub import_docker_config: Option<PathBuf>,
@@ -62,7 +65,8 @@ pub struct Args {
     /// Node hostname (default: the system hostname)
     #[arg(long)]
     pub hostname: Option<String>,
-    /// Parent cgroup for containers: a path or a systemd slice. A custom parent also contains containers that specify a parent
+    /// Parent cgroup for containers: a path or a systemd slice. A custom parent also contains
+    /// containers that specify a parent
     #[arg(long, default_value = swarm_engine::cgroup::path::DEFAULT_PARENT, value_name = "CGROUP")]
     pub cgroup_parent: String,
     #[command(flatten)]
@@ -71,7 +75,8 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub shim_path: Option<PathBuf>,
-    /// Path to the WireGuard binary for encrypted networks (default: swarmd-wireguard next to swarmd)
+    /// Path to the WireGuard binary for encrypted networks (default: swarmd-wireguard next to
+    /// swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub wireguard_path: Option<PathBuf>,
@@ -79,78 +84,92 @@ pub struct Args {
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub dns_path: Option<PathBuf>,
-    /// Path to the binary that serves the HTTP routes of services (default: swarmd-proxy next to swarmd)
+    /// Path to the binary that serves the HTTP routes of services (default: swarmd-proxy next to
+    /// swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub proxy_path: Option<PathBuf>,
-    /// Path to the binary that keeps the Docker API sockets open across restarts (default: swarmd-sockets next to swarmd)
+    /// Path to the binary that keeps the Docker API sockets open across restarts (default:
+    /// swarmd-sockets next to swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub sockets_path: Option<PathBuf>,
-    /// Path to the binary that moves, backs up and restores volumes (default: swarmd-volume next to swarmd)
+    /// Path to the binary that moves, backs up and restores volumes (default: swarmd-volume next to
+    /// swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub volume_path: Option<PathBuf>,
-    /// Path to the binary that reads stacks from Git and the web UI (default: swarmd-stack next to swarmd)
+    /// Path to the binary that reads stacks from Git and the web UI (default: swarmd-stack next to
+    /// swarmd)
     #[arg(long)]
     #[arg(value_name = "PATH")]
     pub stack_path: Option<PathBuf>,
-    /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another engine uses the path
-    /// (format: PATH[,read-only]; repeatable)
+    /// Serve the Docker API on a socket in addition to docker.sock in --run-dir, unless another
+    /// engine uses the path (format: PATH[,read-only]; repeatable)
     #[arg(long, value_name = "PATH")]
     pub docker_api_socket: Vec<SocketArg>,
-    /// Value of --docker-api-socket if neither that flag nor the configuration file sets it, for use in service units
+    /// Value of --docker-api-socket if neither that flag nor the configuration file sets it, for
+    /// use in service units
     #[arg(long, value_name = "PATH", value_parser = docker_api::check_socket)]
     pub default_docker_api_socket: Option<String>,
-    /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or
-    /// address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME]; repeatable)
+    /// Serve the Docker API over TLS to clients created with 'swarmctl client create'. Each NAME
+    /// adds a hostname or address to the certificate (format: ADDRESS:PORT[,read-only][,name=NAME];
+    /// repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub docker_api_tcp: Vec<PortArg>,
-    /// Report experimental mode to Docker clients, without which the Docker CLI does not offer 'build --squash'
+    /// Report experimental mode to Docker clients, without which the Docker CLI does not offer
+    /// 'build --squash'
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false")]
     #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     pub experimental: bool,
-    /// Address of the Prometheus metrics endpoint. A loopback address requires no authentication; any other address uses
-    /// TLS and requires --metrics-token-file or a certificate from 'swarmctl client create'
+    /// Address of the Prometheus metrics endpoint. A loopback address requires no authentication;
+    /// any other address uses TLS and requires --metrics-token-file or a certificate from 'swarmctl
+    /// client create'
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub metrics_addr: Option<SocketAddr>,
-    /// File containing a token of at least 16 characters for metrics collectors without a client certificate
+    /// File containing a token of at least 16 characters for metrics collectors without a client
+    /// certificate
     #[arg(long, value_name = "FILE", requires = "metrics_addr")]
     pub metrics_token_file: Option<PathBuf>,
     /// URL of an OTLP/HTTP trace collector, such as http://127.0.0.1:4318
     #[arg(long, value_name = "URL", value_parser = parse_collector_url)]
     pub otlp: Option<String>,
-    /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each NAME adds a hostname or address
-    /// to the certificate. Requires a manager (format: ADDRESS:PORT[,name=NAME])
+    /// Serve the web UI over TLS to clients created with 'swarmctl client create'. Each NAME adds a
+    /// hostname or address to the certificate. Requires a manager (format:
+    /// ADDRESS:PORT[,name=NAME])
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = docker_api::parse_ui_addr)]
     pub ui_addr: Option<PortArg>,
     /// Set an engine label for engine.labels constraints (repeatable)
     #[arg(long = "label", value_parser = parse_label, value_name = "KEY=VALUE")]
     pub labels: Vec<(String, String)>,
-    /// Advertise a generic resource as KIND=NUMBER, or as KIND=NAME for each named unit, such as gpu=UUID1 (repeatable)
+    /// Advertise a generic resource as KIND=NUMBER, or as KIND=NAME for each named unit, such as
+    /// gpu=UUID1 (repeatable)
     #[arg(long, value_name = "KIND=VALUE")]
     pub node_generic_resource: Vec<String>,
-    /// Allow a registry without TLS or a valid certificate. Specify HOST[:PORT], or a CIDR such as 10.0.0.0/8 for
-    /// registries referenced by IP address. Loopback registries are always allowed (repeatable)
+    /// Allow a registry without TLS or a valid certificate. Specify HOST[:PORT], or a CIDR such as
+    /// 10.0.0.0/8 for registries referenced by IP address. Loopback registries are always allowed
+    /// (repeatable)
     #[arg(long, value_name = "REGISTRY")]
     pub insecure_registry: Vec<InsecureRegistry>,
     /// Directory of registry CA certificates, stored as HOST[:PORT]/NAME.crt (repeatable)
     #[arg(long, value_name = "DIR", default_values = DEFAULT_REGISTRY_CERT_DIRS)]
     pub registry_certs: Vec<PathBuf>,
-    /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or REGISTRY=https://HOST[:PORT] (repeatable)
+    /// Preferred registry mirror: https://HOST[:PORT] for Docker Hub, or
+    /// REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
     #[command(flatten)]
     pub proxy: proxy::ProxyArgs,
-    /// Directory of volume plugin sockets (NAME.sock) and spec files (NAME.spec, NAME.json) (repeatable)
+    /// Directory of volume plugin sockets (NAME.sock) and spec files (NAME.spec, NAME.json)
+    /// (repeatable)
     #[arg(long, value_name = "DIR", default_values = swarm_engine::plugin::DEFAULT_DIRS)]
     pub plugin_dir: Vec<PathBuf>,
-    /// Remove unused images when disk usage reaches HIGH percent, until it is LOW percent ("off" to disable). Only
-    /// images that
-    /// can be pulled again are removed
+    /// Remove unused images when disk usage reaches HIGH percent, until it is LOW percent ("off" to
+    /// disable). Only images that can be pulled again are removed
     #[arg(long, value_name = "HIGH:LOW", default_value = "85:75")]
     pub image_gc: Watermarks,
-    /// Default log driver for containers (json-file, local, none, syslog, journald, fluentd, gelf, loki)
+    /// Default log driver for containers (json-file, local, none, syslog, journald, fluentd, gelf,
+    /// loki)
     #[arg(long, default_value = "json-file", value_name = "DRIVER")]
     pub log_driver: String,
     /// Set a default option for containers that use the default log driver (repeatable)
@@ -159,14 +178,15 @@ pub struct Args {
     /// Format of the log written to standard error
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
-    /// Log level (error, warn, info, debug, trace) or a tracing filter such as warn,swarm_agent=debug
+    /// Log level (error, warn, info, debug, trace) or a tracing filter such as
+    /// warn,swarm_agent=debug
     #[arg(long, env = "SWARMD_LOG", default_value = "info", value_name = "LEVEL")]
     pub log_level: String,
     /// Log the debug messages of swarmd, in addition to those selected by --log-level
     #[arg(short = 'D', long)]
     pub debug: bool,
-    /// Force a new single-manager cluster from the current state after the other managers are permanently lost. A second
-    /// start with this flag is rejected
+    /// Force a new single-manager cluster from the current state after the other managers are
+    /// permanently lost. A second start with this flag is rejected
     #[arg(long)]
     pub force_new_cluster: bool,
     #[command(subcommand)]
@@ -182,7 +202,8 @@ pub enum Command {
     /// Display the contents of a snapshot
     #[command(hide = true)]
     Inspect(InspectArgs),
-    /// Stop all containers for a host shutdown. They start again with the next daemon, according to their restart policy
+    /// Stop all containers for a host shutdown. They start again with the next daemon, according to
+    /// their restart policy
     Shutdown,
 }
 
@@ -305,8 +326,8 @@ impl Args {
         self.helper_path(self.stack_path.as_ref(), swarm_stack_source::PROGRAM, "--stack-path")
     }
 
-    /// Returns the path of a helper binary: `explicit` if set with `flag`, otherwise `name` in the directory of the
-    /// daemon binary. Fails if the path does not exist.
+    /// Returns the path of a helper binary: `explicit` if set with `flag`, otherwise `name` in the
+    /// directory of the daemon binary. Fails if the path does not exist.
     pub fn helper_path(
         &self,
         explicit: Option<&PathBuf>,

@@ -1,6 +1,7 @@
 //! Audits the RPCs that this node serves locally and reports the events to the managers.
 //!
-//! Events are queued while no manager is reachable. A node outside a cluster has no audit log and discards them.
+//! Events are queued while no manager is reachable. A node outside a cluster has no audit log and
+//! discards them.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,10 +22,11 @@ use tonic::codegen::http::Request;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for reporting an event before its call is served. Short, because a node must be able to leave even if no
-/// manager is reachable.
+/// Timeout for reporting an event before its call is served. Short, because a node must be able to
+/// leave even if no manager is reachable.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for a session to become available. `init`, `join` and `unlock` may return before the session starts.
+/// Timeout for a session to become available. `init`, `join` and `unlock` may return before the
+/// session starts.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The node's queue of audit events. Clones share it.
@@ -45,7 +47,8 @@ impl NodeAudit {
         self.recorder.record(event);
     }
 
-    /// Starts an audit event for a call to a node-local service, if the call's rule requires auditing.
+    /// Starts an audit event for a call to a node-local service, if the call's rule requires
+    /// auditing.
     pub async fn begin(&self, request: &mut Request<Body>) -> Option<PendingEvent> {
         match effect(request.uri().path())? {
             Effect::Audited => Some(self.new_pending_event(request)),
@@ -113,7 +116,8 @@ impl NodeAudit {
         }
     }
 
-    /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within `time_limit`.
+    /// Reports one batch. Requeues the batch and returns `false` if no manager accepted it within
+    /// `time_limit`.
     async fn report_batch(&self, connection: Connection, time_limit: Duration) -> bool {
         let (events, dropped) = self.recorder.take_batch();
         let request = ReportAuditEventsRequest { events: events.clone(), dropped };

@@ -1,6 +1,8 @@
-//! The daemon's configuration: flags, environment variables and the configuration file, in this order of precedence.
+//! The daemon's configuration: flags, environment variables and the configuration file, in this
+//! order of precedence.
 //!
-//! The flags define the file. Each entry of the file is converted to a flag and parsed with the command line.
+//! The flags define the file. Each entry of the file is converted to a flag and parsed with the
+//! command line.
 //!
 //! - [`key`]: the keys and their types, derived from the flags. [`file`]: the TOML syntax.
 //! - [`load`]: merges the sources. [`rules`]: validation that spans several values.

@@ -1,5 +1,5 @@
-//! Daemon lifecycle: opens the engine and the state directory, resumes the cluster membership if there is one, and
-//! serves the local API until shutdown.
+//! Daemon lifecycle: opens the engine and the state directory, resumes the cluster membership if
+//! there is one, and serves the local API until shutdown.
 
 use std::sync::Arc;
 
@@ -93,8 +93,8 @@ pub async fn run(
     let webhooks = crate::gitops::start(&membership, router.clone());
     ui::serve(&host, router.clone(), webhooks).await?;
 
-    // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
-    // wait in the backlog.
+    // Serve the local socket last, so that a response implies that the Docker API sockets exist.
+    // Earlier connections wait in the backlog.
     let serving = tokio::spawn(serve_local(
         listener,
         host.engine.clone(),

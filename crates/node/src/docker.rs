@@ -47,7 +47,8 @@ pub struct DockerApi {
 }
 
 impl DockerApi {
-    /// Serves the API on all sockets until the host is canceled. Cluster requests are sent to `router` as the local root user.
+    /// Serves the API on all sockets until the host is canceled. Cluster requests are sent to
+    /// `router` as the local root user.
     pub async fn serve(
         host: &Host,
         router: Router,
@@ -99,7 +100,8 @@ impl DockerApi {
         Ok(Self { api, server_tasks, sockets })
     }
 
-    /// Waits for all requests to complete. The sockets are retained if containers on this node may have them mounted.
+    /// Waits for all requests to complete. The sockets are retained if containers on this node may
+    /// have them mounted.
     pub async fn shut_down(mut self, has_containers: bool) -> Result<()> {
         while let Some(result) = self.server_tasks.join_next().await {
             result.context("Docker API server failed")?;
@@ -149,8 +151,8 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
     args.docker_api_tcp.iter().flat_map(|port| port.swarmctl_endpoints(host)).collect()
 }
 
-/// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl` connections are sent to
-/// `grpc_connections`.
+/// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl`
+/// connections are sent to `grpc_connections`.
 async fn open_ports(
     host: &Host,
     grpc_connections: mpsc::Sender<AcceptedConnection>,

@@ -1,5 +1,6 @@
-//! Proxies this node's Docker Engine API over gRPC for managers and local users. Each call carries one connection.
-//! Remote clients are limited by their role, whether they connect directly or through a manager.
+//! Proxies this node's Docker Engine API over gRPC for managers and local users. Each call carries
+//! one connection. Remote clients are limited by their role, whether they connect directly or
+//! through a manager.
 
 use std::io;
 use std::pin::Pin;
@@ -55,8 +56,8 @@ impl EngineService {
         Self { handler, allowed_callers: AllowedCallers::Managers { local_node_id }, session }
     }
 
-    /// Authorizes the request and returns the API client that sent it, directly or through a manager. Returns `None` if
-    /// the caller is root or a manager acting on its own behalf.
+    /// Authorizes the request and returns the API client that sent it, directly or through a
+    /// manager. Returns `None` if the caller is root or a manager acting on its own behalf.
     fn authorize<T>(&self, request: &Request<T>) -> Result<Option<User>, Status> {
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
@@ -86,7 +87,8 @@ impl EngineService {
         Ok(Some(User { client: client.clone(), remote_addr: impersonation.source_addr }))
     }
 
-    /// Denies all callers except current managers. The certificate is not sufficient, because a demoted manager still has it.
+    /// Denies all callers except current managers. The certificate is not sufficient, because a
+    /// demoted manager still has it.
     fn authorize_manager(&self, caller: &Caller, local_node_id: &str) -> Result<(), Status> {
         let Caller::Node { node_id, role: NodeRole::Manager, .. } = caller else {
             return Err(Status::permission_denied("only managers may access a node's containers"));
@@ -135,8 +137,8 @@ impl NodeEngine for EngineService {
     }
 }
 
-/// Reader for the client's stream. After EOF, the next read waits for the client to disconnect and then fails, which
-/// notifies handlers that are still running.
+/// Reader for the client's stream. After EOF, the next read waits for the client to disconnect and
+/// then fails, which notifies handlers that are still running.
 struct DisconnectReader<R> {
     reader: R,
     is_eof: bool,

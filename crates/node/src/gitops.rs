@@ -15,7 +15,8 @@ use tower::ServiceExt;
 use crate::membership::Membership;
 use crate::server::router::Router;
 
-/// Publishes the syncer, which is used while this node is the leader, and returns the webhook endpoint.
+/// Publishes the syncer, which is used while this node is the leader, and returns the webhook
+/// endpoint.
 pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
     let admin = Client::in_process(router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
@@ -48,7 +49,8 @@ fn client_factory(router: Router) -> ClientFactory {
         let router = router.lock().clone();
         Client::in_process(router.map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(Caller::Client { client_id: identity.id.clone() });
-            // The managers derive the rights from the store. Node services know only the clients that have a certificate.
+            // The managers derive the rights from the store. Node services know only the clients
+            // that have a certificate.
             request.extensions_mut().insert(identity.clone());
             request
         }))

@@ -1,5 +1,5 @@
-//! Host resources that are independent of cluster membership: flags, directories, disks, the container engine and the
-//! manager's routes.
+//! Host resources that are independent of cluster membership: flags, directories, disks, the
+//! container engine and the manager's routes.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -103,7 +103,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Opens the state directory and restores its containers. Fails if another daemon is using the directory.
+    /// Opens the state directory and restores its containers. Fails if another daemon is using the
+    /// directory.
     pub async fn open(
         args: Args,
         config: RunningConfig,
@@ -181,7 +182,8 @@ impl Host {
         })
     }
 
-    /// Returns a client that asks the managers, with the node's own credentials, what the cluster's services refer to.
+    /// Returns a client that asks the managers, with the node's own credentials, what the cluster's
+    /// services refer to.
     pub fn cluster_references(&self) -> ClusterReferences {
         let session = self.session.subscribe();
         let state_dir = self.state_dir.clone();
@@ -199,7 +201,8 @@ impl Host {
         })
     }
 
-    /// Stops the daemon when a component fails permanently, so that the service manager can restart it.
+    /// Stops the daemon when a component fails permanently, so that the service manager can restart
+    /// it.
     pub fn exit_on_failure(&self, mut failure: watch::Receiver<Option<String>>) {
         let fatal = self.fatal_error.clone();
         tokio::spawn(async move {
@@ -210,7 +213,8 @@ impl Host {
     }
 }
 
-/// Opens the log forwarder. It must be installed in the engine before any container is created or removed.
+/// Opens the log forwarder. It must be installed in the engine before any container is created or
+/// removed.
 async fn open_log_forwarder(
     args: &Args,
     engine: &Engine,
@@ -225,7 +229,8 @@ async fn open_log_forwarder(
     LogForwarder::open(config, engine, cancel).await.context("failed to open the log forwarder")
 }
 
-/// Creates a directory that only root can access, because it contains other users' executables and task environments.
+/// Creates a directory that only root can access, because it contains other users' executables and
+/// task environments.
 fn create_private_dir(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o700))

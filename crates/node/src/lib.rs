@@ -1,14 +1,17 @@
-//! `swarmd`, the node daemon, which runs the manager and the agent. Parses the command line and runs until SIGTERM or
-//! SIGINT. Containers keep running after the daemon exits.
+//! `swarmd`, the node daemon, which runs the manager and the agent. Parses the command line and
+//! runs until SIGTERM or SIGINT. Containers keep running after the daemon exits.
 //!
-//! - `args`, `config`: flags and the configuration file. `reload`: SIGHUP. `logging`: the daemon's own log.
+//! - `args`, `config`: flags and the configuration file. `reload`: SIGHUP. `logging`: the daemon's
+//!   own log.
 //! - `daemon`: process startup and shutdown. `host`: host resources.
 //! - `membership`: joining, participating in and leaving a cluster.
 //! - `metrics`: node and cluster metrics.
 //! - `network`: the data plane, available with or without a cluster.
 //! - `server`: listeners. `node_service`: the node's local administration API.
-//! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from that state.
-//! - `shutdown`: stopping all containers with the host. `service_manager`: notifications to systemd.
+//! - `state`: the directory that stores the cluster membership. `recover`: disaster recovery from
+//!   that state.
+//! - `shutdown`: stopping all containers with the host. `service_manager`: notifications to
+//!   systemd.
 //! - `support`: diagnostic data for support bundles.
 //! - `features`: the list of features, and their connection to this node.
 #![forbid(unsafe_code)]
@@ -59,8 +62,8 @@ use crate::config::{CommandLine, Config};
 /// Exit code for an invalid configuration. See sysexits(3).
 const EXIT_USAGE: u8 = 64;
 
-/// Keep-alive time of idle blocking threads. Without an idle thread, a blocking call panics if the host cannot spawn new
-/// threads.
+/// Keep-alive time of idle blocking threads. Without an idle thread, a blocking call panics if the
+/// host cannot spawn new threads.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
 /// Runs the command in the arguments of the process.
@@ -103,10 +106,12 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Loads the configuration and applies it to the process. Returns `None` if it only had to be validated.
+/// Loads the configuration and applies it to the process. Returns `None` if it only had to be
+/// validated.
 fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Log)>> {
     let config = match command_line.load() {
-        // An invalid file is a likely reason that the daemon is down, and must not prevent stopping its containers.
+        // An invalid file is a likely reason that the daemon is down, and must not prevent stopping
+        // its containers.
         Err(error) if matches!(command_line.flags.command, Some(Command::Shutdown)) => {
             eprintln!("swarmd: ignoring the configuration file: {error}");
             command_line.without_file()?
@@ -148,8 +153,8 @@ fn run(args: Args, config: RunningConfig) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
 
-    // The API runtimes are declared after the main runtime so that they are dropped first: their tasks use sockets that
-    // are registered with the main runtime.
+    // The API runtimes are declared after the main runtime so that they are dropped first: their
+    // tasks use sockets that are registered with the main runtime.
     let api_runtimes = Runtimes::start(THREAD_KEEP_ALIVE)?;
     let budgets = Budgets::new(&api_runtimes, runtime.handle().clone());
 

@@ -7,8 +7,9 @@ use tracing_subscriber::EnvFilter;
 
 use crate::args::LogFormat;
 
-/// Filter for libraries that log routine events as warnings, such as connection attempts to a down node, late netlink
-/// responses and calls to a stopped Raft instance. Their callers log the relevant failures.
+/// Filter for libraries that log routine events as warnings, such as connection attempts to a down
+/// node, late netlink responses and calls to a stopped Raft instance. Their callers log the
+/// relevant failures.
 const LIBRARY_FILTER: &str = "openraft=error,openraft::raft=off,boringtun=off,netlink_proto=error";
 /// Filter for libraries that log every frame or poll. h2 alone formats dozens of lines for each
 /// heartbeat, many of them while it holds the lock of the connection.

@@ -1,6 +1,8 @@
-//! Cluster membership of this node. The `join` module enters a cluster, `member` runs the node in it, and `leave` exits it.
+//! Cluster membership of this node. The `join` module enters a cluster, `member` runs the node in
+//! it, and `leave` exits it.
 //!
-//! A node has at most one membership. While its keys are locked, the node only waits for `swarmctl unlock`.
+//! A node has at most one membership. While its keys are locked, the node only waits for
+//! `swarmctl unlock`.
 
 mod announce;
 mod certificate;
@@ -61,7 +63,8 @@ impl Membership {
                 }
             }
             (None, None) => {}
-            // Only one of the two files exists: an init or join was interrupted before the node became a member.
+            // Only one of the two files exists: an init or join was interrupted before the node
+            // became a member.
             _ => host
                 .state_dir
                 .wipe()
@@ -71,7 +74,8 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Stops the membership's services. Containers keep running, and the next daemon resumes the membership.
+    /// Stops the membership's services. Containers keep running, and the next daemon resumes the
+    /// membership.
     pub async fn stop(&self) {
         if let Some(member) = self.member.lock().await.take() {
             member.stop().await;
@@ -104,7 +108,8 @@ impl Membership {
     }
 }
 
-/// Loads the identity and the settings. If a member is missing either, the error includes recovery instructions.
+/// Loads the identity and the settings. If a member is missing either, the error includes recovery
+/// instructions.
 fn load_identity_and_settings(
     state: &StateDir,
 ) -> Result<(Option<StoredIdentity>, Option<Settings>)> {

@@ -1,4 +1,5 @@
-//! OpenMetrics (Prometheus) exporter for node metrics and, on managers, cluster metrics. Metrics are collected on each scrape.
+//! OpenMetrics (Prometheus) exporter for node metrics and, on managers, cluster metrics. Metrics
+//! are collected on each scrape.
 //!
 //! - [`metric`]: the metric type and its text encoding.
 //! - [`node`], [`http_proxy`] and [`cluster`]: metric definitions.
@@ -53,7 +54,8 @@ pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()>
     Ok(())
 }
 
-/// Collects the current metrics without an endpoint. Container events are counted only for the endpoint.
+/// Collects the current metrics without an endpoint. Container events are counted only for the
+/// endpoint.
 pub async fn snapshot(membership: &Arc<Membership>) -> Result<String> {
     let exporter = Exporter {
         host: membership.host.clone(),

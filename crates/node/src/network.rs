@@ -1,7 +1,7 @@
 //! The node's data plane and its helper processes.
 //!
-//! Tasks share the data plane with standalone containers, which do not require a cluster. It is initialized on first use
-//! and remains open afterwards.
+//! Tasks share the data plane with standalone containers, which do not require a cluster. It is
+//! initialized on first use and remains open afterwards.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
@@ -100,7 +100,8 @@ struct DataPlane {
 }
 
 impl DataPlane {
-    /// Opens the data plane with the stored settings, if any. A locked manager is still a member, and its tasks keep running.
+    /// Opens the data plane with the stored settings, if any. A locked manager is still a member,
+    /// and its tasks keep running.
     async fn open_with_stored_settings(&self) -> Result<NodeNet> {
         match self.state_dir.settings().context("failed to read node settings")? {
             Some(settings) => {

@@ -34,7 +34,8 @@ impl NodeService {
         Self { membership, shutdown }
     }
 
-    /// Rejects calls that start an agent during a host shutdown, because nothing would stop its tasks.
+    /// Rejects calls that start an agent during a host shutdown, because nothing would stop its
+    /// tasks.
     fn ensure_host_is_running(&self) -> Result<(), Status> {
         if self.shutdown.has_started() {
             return Err(Status::failed_precondition("the host is shutting down"));

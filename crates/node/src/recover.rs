@@ -1,7 +1,8 @@
 //! Offline cluster recovery.
 //!
-//! Implements `swarmd recover` (invoked by `swarmctl cluster recover`) and `--force-new-cluster`, which turns a
-//! surviving manager into the only manager. Existing state is renamed as a backup and is never modified.
+//! Implements `swarmd recover` (invoked by `swarmctl cluster recover`) and `--force-new-cluster`,
+//! which turns a surviving manager into the only manager. Existing state is renamed as a backup and
+//! is never modified.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -30,12 +31,14 @@ mod target;
 /// Lock file held by the process that uses a state directory.
 const LOCK_FILE: &str = "daemon.lock";
 
-/// Timeout for acquiring the lock. A child of a recently killed daemon can hold the lock until it calls `exec`.
+/// Timeout for acquiring the lock. A child of a recently killed daemon can hold the lock until it
+/// calls `exec`.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay between attempts to acquire the lock.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Locks `state_dir` against other daemons and recovery until the returned file is closed. Blocks the calling thread.
+/// Locks `state_dir` against other daemons and recovery until the returned file is closed. Blocks
+/// the calling thread.
 pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
     fs::create_dir_all(state_dir)?;
     let path = state_dir.join(LOCK_FILE);
@@ -124,8 +127,8 @@ fn read_subject(local_state: &StateDir) -> Result<Option<CertificateSubject>> {
     }))
 }
 
-/// Selects the identity of the recovered manager. Prefers the existing local node, so that its containers keep running,
-/// then the node that the state belonged to, and finally a new node.
+/// Selects the identity of the recovered manager. Prefers the existing local node, so that its
+/// containers keep running, then the node that the state belonged to, and finally a new node.
 fn new_manager(
     args: &Args,
     recovered: &RecoveredState,
@@ -173,8 +176,8 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
     })
 }
 
-/// Writes the recovered state to a staging directory, moves the old state to a backup and renames the staging
-/// directory into place.
+/// Writes the recovered state to a staging directory, moves the old state to a backup and renames
+/// the staging directory into place.
 fn install_state(
     local_state: &StateDir,
     recovered: &RecoveredState,
@@ -220,7 +223,8 @@ fn backup_path(path: &Path, now: SystemTime) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Recursively copies regular files and directories. Succeeds without copying if `from` does not exist.
+/// Recursively copies regular files and directories. Succeeds without copying if `from` does not
+/// exist.
 fn copy_tree(from: &Path, to: &Path) -> Result<()> {
     if !from.exists() {
         return Ok(());

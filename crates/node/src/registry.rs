@@ -1,5 +1,5 @@
-//! Resolves the cluster registry and the pull-through caches from the latest session message. Every node publishes their
-//! ports, so they are reached on the loopback address.
+//! Resolves the cluster registry and the pull-through caches from the latest session message. Every
+//! node publishes their ports, so they are reached on the loopback address.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use swarm_agent::session_state::SessionState;
 use swarm_image::{RegistryAuth, TrustedRegistries, TrustedRegistry};
 use tokio::sync::watch;
 
-/// Returns a lookup for the cluster registry. The lookup returns `None` if the node is not in a cluster or the cluster
-/// has no registry.
+/// Returns a lookup for the cluster registry. The lookup returns `None` if the node is not in a
+/// cluster or the cluster has no registry.
 pub fn lookup(session: watch::Receiver<SessionState>) -> TrustedRegistries {
     let cache_session = session.clone();
     TrustedRegistries::new(Arc::new(move |host| find_registry(&session.borrow(), host)))

@@ -7,7 +7,8 @@ use tokio::signal::unix::Signal;
 
 use crate::host::Host;
 
-/// Reloads the configuration for each signal until the daemon stops. A panic is fatal for the daemon.
+/// Reloads the configuration for each signal until the daemon stops. A panic is fatal for the
+/// daemon.
 pub fn spawn(host: &Arc<Host>, mut hangups: Signal, api: Api) {
     let config = host.config.clone();
     let engine = host.engine.clone();

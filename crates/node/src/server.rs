@@ -1,5 +1,5 @@
-//! The node's gRPC listeners: the cluster port, the local Unix socket, and the port for remote clients. Each connection is served
-//! within the budget of its caller.
+//! The node's gRPC listeners: the cluster port, the local Unix socket, and the port for remote
+//! clients. Each connection is served within the budget of its caller.
 
 pub mod callers;
 pub mod clients;
@@ -28,7 +28,8 @@ use crate::server::grpc::Http2Server;
 use crate::server::peer::Peer;
 use crate::server::router::Router;
 
-/// Delay after a failed `accept`, because an immediate retry would fail again, for example if file descriptors are exhausted.
+/// Delay after a failed `accept`, because an immediate retry would fail again, for example if file
+/// descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Error returned for a `--host` that is not a Unix socket with an absolute path.
@@ -44,7 +45,8 @@ pub fn socket_path(host: &str) -> Result<PathBuf, InvalidHost> {
     }
 }
 
-/// Binds a Unix socket for root on this host. Replaces a stale socket, and fails if another daemon is listening on it.
+/// Binds a Unix socket for root on this host. Replaces a stale socket, and fails if another daemon
+/// is listening on it.
 pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
@@ -64,8 +66,8 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Accepts the next connection from a process that is permitted to use the local socket. A container is permitted only
-/// if it has full Docker API access.
+/// Accepts the next connection from a process that is permitted to use the local socket. A
+/// container is permitted only if it has full Docker API access.
 async fn accept_local(listener: &UnixListener, engine: &Engine) -> io::Result<(UnixStream, Peer)> {
     loop {
         let (stream, _) = listener.accept().await?;

@@ -1,4 +1,5 @@
-//! Notifications to systemd: readiness, the watchdog and timeout extensions. They have no effect under other init systems.
+//! Notifications to systemd: readiness, the watchdog and timeout extensions. They have no effect
+//! under other init systems.
 
 use std::time::Duration;
 
@@ -25,10 +26,12 @@ pub fn extend_timeout(duration: Duration) {
     notify(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
-/// Sends keep-alive messages until dropped, if the watchdog is enabled. Must run on the main runtime.
+/// Sends keep-alive messages until dropped, if the watchdog is enabled. Must run on the main
+/// runtime.
 ///
-/// The messages stop if that runtime no longer runs tasks or the container table is deadlocked. They do not depend on the
-/// disk, the managers or the API thread pools, because a restart does not help when those are slow.
+/// The messages stop if that runtime no longer runs tasks or the container table is deadlocked.
+/// They do not depend on the disk, the managers or the API thread pools, because a restart does not
+/// help when those are slow.
 pub async fn run_watchdog(engine: Engine) {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     loop {

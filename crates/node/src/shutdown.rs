@@ -1,5 +1,6 @@
-//! Host shutdown: stops tasks, standalone containers and plugins, in that order, while the host's network and mounts still
-//! exist. The daemon keeps running afterwards, so that a manager votes for as long as possible.
+//! Host shutdown: stops tasks, standalone containers and plugins, in that order, while the host's
+//! network and mounts still exist. The daemon keeps running afterwards, so that a manager votes for
+//! as long as possible.
 
 pub mod command;
 
@@ -20,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::membership::Member;
 
-/// Time after which the remaining tasks and containers are killed. systemd forces a shutdown after 30 minutes.
+/// Time after which the remaining tasks and containers are killed. systemd forces a shutdown after
+/// 30 minutes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25 * 60);
 /// Timeout for killing the remaining containers, and for stopping the plugins.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,8 +50,8 @@ impl Shutdown {
         }
     }
 
-    /// Starts the shutdown unless it has already started, and returns its progress. `member` is `None` if the agent is not
-    /// running, as on a locked manager.
+    /// Starts the shutdown unless it has already started, and returns its progress. `member` is
+    /// `None` if the agent is not running, as on a locked manager.
     pub fn start(&self, member: Option<Member>) -> BoxStream<'static, ShutdownProgress> {
         self.started.call_once(|| {
             tokio::spawn(self.clone().run(member));
@@ -163,7 +165,8 @@ impl Shutdown {
     }
 }
 
-/// Closes the ports of the HTTP proxy, gives up leadership and makes the node unavailable for new tasks.
+/// Closes the ports of the HTTP proxy, gives up leadership and makes the node unavailable for new
+/// tasks.
 async fn leave_service(member: &Member) -> HostShutdown {
     member.agent().http_proxy().begin_host_shutdown();
     if let Some(manager) = member.manager().await {

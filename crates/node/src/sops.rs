@@ -1,4 +1,5 @@
-//! Generates age keys and decrypts SOPS files for the manager, in the confined `swarmd-stack` process.
+//! Generates age keys and decrypts SOPS files for the manager, in the confined `swarmd-stack`
+//! process.
 
 use futures::future::BoxFuture;
 use swarm_api::sanitize::{escape_single_line, truncate_middle};

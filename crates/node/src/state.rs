@@ -1,4 +1,5 @@
-//! The node's cluster state directory: settings, the vault with the identity and keys, and the manager and agent subdirectories.
+//! The node's cluster state directory: settings, the vault with the identity and keys, and the
+//! manager and agent subdirectories.
 //!
 //! All functions perform blocking I/O.
 
@@ -100,8 +101,8 @@ impl StateDir {
         settings.save(&self.root)
     }
 
-    /// Returns whether the node has started a membership. If not, any files are leftovers of an interrupted `init` or
-    /// `join` and can be deleted.
+    /// Returns whether the node has started a membership. If not, any files are leftovers of an
+    /// interrupted `init` or `join` and can be deleted.
     pub fn has_membership(&self) -> bool {
         self.agent_dir().exists() || self.root.join(data_keys::FILE).exists()
     }
@@ -155,8 +156,8 @@ impl StateDir {
 
     /// Deletes all cluster state after the node leaves the cluster.
     pub fn wipe(&self) -> io::Result<()> {
-        // Delete the files that mark a membership first. If the daemon crashes midway, the next start then treats the
-        // rest as leftovers and removes it.
+        // Delete the files that mark a membership first. If the daemon crashes midway, the next
+        // start then treats the rest as leftovers and removes it.
         remove_tree(&self.agent_dir())?;
         for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;

@@ -87,7 +87,8 @@ fn sources(host: &Host, member: Option<&Member>, manager: Option<&Manager>) -> S
     }
 }
 
-/// Describes this manager's view of the Raft group. The term and the log indexes are in the metrics.
+/// Describes this manager's view of the Raft group. The term and the log indexes are in the
+/// metrics.
 fn raft_status(manager: &Manager) -> String {
     let mut text = match manager.leader() {
         Some((id, address)) => format!("leader: {id} at {address}\n"),

@@ -1,5 +1,5 @@
-//! Serves the web UI to remote browsers. Users are the API clients on the managers' allow list, and their requests take
-//! the same path as `swarmctl` requests.
+//! Serves the web UI to remote browsers. Users are the API clients on the managers' allow list, and
+//! their requests take the same path as `swarmctl` requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,15 +32,16 @@ use crate::server::router::Router;
 
 /// Maximum number of open connections. Each open page uses one or two.
 const MAX_CONNECTIONS: usize = 1024;
-/// Maximum number of connections from one address, which may be shared by an entire site. Prevents one address from
-/// starving other clients.
+/// Maximum number of connections from one address, which may be shared by an entire site. Prevents
+/// one address from starving other clients.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 256;
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves the web UI and `webhooks` on `--ui-addr`, if specified, until the host is canceled. RPCs are sent to `router`.
+/// Serves the web UI and `webhooks` on `--ui-addr`, if specified, until the host is canceled. RPCs
+/// are sent to `router`.
 pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()> {
     let Some(port) = &host.args.ui_addr else { return Ok(()) };
     let listener = TcpListener::bind(port.address)
@@ -65,7 +66,8 @@ pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
 
-    // The server spawns its page rendering tasks on the current runtime, so enter the runtime for browsers.
+    // The server spawns its page rendering tasks on the current runtime, so enter the runtime for
+    // browsers.
     let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
     let server = Server::new(ServerConfig {
         connection: local_client.into(),
@@ -115,7 +117,8 @@ async fn accept_connections(
 
         let connection = account.run(async move {
             if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
-                // A connection is not evicted while a logged-in user has a request on it, including an event stream.
+                // A connection is not evicted while a logged-in user has a request on it, including
+                // an event stream.
                 let busy = BusyFlag(permit.activity.busy_flag());
                 server.serve_with_routes(stream, Some(remote), busy, hooks).await;
             }

@@ -1,4 +1,5 @@
-//! Persistent storage for a replica: a database for the log and atomically replaced files, both encrypted.
+//! Persistent storage for a replica: a database for the log and atomically replaced files, both
+//! encrypted.
 
 pub(crate) mod backend;
 pub(crate) mod database;

@@ -1,8 +1,8 @@
 //! Type-erased [`Arc`] that reduces compile time.
 //!
-//! The compiler proves [`Send`] separately for the captures of every RPC method. With the Raft library's types, these
-//! proofs took half of the manager crate's compile time. This wrapper checks [`Send`] and [`Sync`] once, on
-//! construction, and hides the inner type from later checks.
+//! The compiler proves [`Send`] separately for the captures of every RPC method. With the Raft
+//! library's types, these proofs took half of the manager crate's compile time. This wrapper checks
+//! [`Send`] and [`Sync`] once, on construction, and hides the inner type from later checks.
 
 use std::any::Any;
 use std::marker::PhantomData;

@@ -78,7 +78,8 @@ pub enum StoreError {
         /// Description of the unreachable managers.
         reason: String,
     },
-    /// The write was not confirmed by a majority in time, but may still be applied. Retry with the same request ID.
+    /// The write was not confirmed by a majority in time, but may still be applied. Retry with the
+    /// same request ID.
     #[error(
         "timed out after {:.1} s waiting for a majority of managers; the change may still be \
          applied",
@@ -91,10 +92,12 @@ pub enum StoreError {
     /// This manager's disk is full.
     #[error(transparent)]
     InsufficientSpace(#[from] InsufficientSpace),
-    /// The operation is not allowed with the current membership. The message explains how to proceed.
+    /// The operation is not allowed with the current membership. The message explains how to
+    /// proceed.
     #[error("{0}")]
     Rejected(String),
-    /// The data on disk is corrupted or encrypted with different keys. It can be restored from another replica.
+    /// The data on disk is corrupted or encrypted with different keys. It can be restored from
+    /// another replica.
     #[error("store is corrupted: {0}")]
     Corrupted(String),
     /// Unrecoverable storage or Raft core failure. The node must shut down.
@@ -103,7 +106,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns whether this replica can no longer write in the current term, because it lost leadership or failed.
+    /// Returns whether this replica can no longer write in the current term, because it lost
+    /// leadership or failed.
     pub fn is_leadership_lost(&self) -> bool {
         matches!(self, Self::NotLeader { .. } | Self::Fatal(_))
     }

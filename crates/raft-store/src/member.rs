@@ -21,8 +21,8 @@ pub struct MemberState {
     pub member: Member,
     /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
-    /// Whether the member recently responded to the leader. Only accurate on the leader; a follower reports `true` for
-    /// the leader and itself.
+    /// Whether the member recently responded to the leader. Only accurate on the leader; a follower
+    /// reports `true` for the leader and itself.
     pub reachable: bool,
     /// Whether the member is the leader.
     pub is_leader: bool,

@@ -1,6 +1,7 @@
 //! Quorum calculations for the current managers and for planned removals.
 //!
-//! Reachability is taken from the member states; this module performs no I/O. The `Display` output is shown to users.
+//! Reachability is taken from the member states; this module performs no I/O. The `Display` output
+//! is shown to users.
 
 use std::fmt::{Display, Formatter};
 

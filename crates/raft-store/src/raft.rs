@@ -25,7 +25,8 @@ pub(crate) mod state_machine;
 pub(crate) mod wire;
 
 openraft::declare_raft_types!(
-    /// Type configuration: standard Raft with one leader per term, and members with node IDs and addresses.
+    /// Type configuration: standard Raft with one leader per term, and members with node IDs and
+    /// addresses.
     pub(crate) Types:
         D = Command,
         R = Reply,

@@ -1,4 +1,5 @@
-//! Raft group member: opens the on-disk state, serves RPCs from other members and manages membership.
+//! Raft group member: opens the on-disk state, serves RPCs from other members and manages
+//! membership.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -56,7 +57,8 @@ pub use compaction::LogLimits;
 #[cfg(feature = "simulation")]
 pub use inspect::{EntrySummary, ReplicaStatus};
 
-/// Replica configuration. The timeouts must satisfy `4 * heartbeat_interval <= election_range.0 < election_range.1`.
+/// Replica configuration. The timeouts must satisfy `4 * heartbeat_interval <= election_range.0 <
+/// election_range.1`.
 #[derive(Clone)]
 pub struct ReplicaConfig {
     /// Dedicated directory for the log and the snapshot. Created if missing.
@@ -65,8 +67,8 @@ pub struct ReplicaConfig {
     pub node_id: IdBuf<Node>,
     /// Address advertised to other managers, as `host:port`.
     pub addr: String,
-    /// Keys that encrypt the contents of `dir`. The caller stores them in a root-only file. Contains multiple keys until
-    /// [`Replica::reseal`] completes a rotation.
+    /// Keys that encrypt the contents of `dir`. The caller stores them in a root-only file.
+    /// Contains multiple keys until [`Replica::reseal`] completes a rotation.
     pub data_keys: DataKeys,
     /// Interval between leader heartbeats.
     pub heartbeat_interval: Duration,
@@ -74,8 +76,9 @@ pub struct ReplicaConfig {
     pub election_range: (Duration, Duration),
     /// Number of entries between snapshots.
     pub snapshot_interval: u64,
-    /// Total entry size in bytes that triggers a snapshot regardless of the entry count. The size of the last snapshot
-    /// is used instead if it is larger. The log is bounded to about three times this threshold.
+    /// Total entry size in bytes that triggers a snapshot regardless of the entry count. The size
+    /// of the last snapshot is used instead if it is larger. The log is bounded to about three
+    /// times this threshold.
     pub snapshot_threshold_bytes: u64,
     /// Number of entries retained after a snapshot for slow followers.
     pub retained_entries: u64,
@@ -90,8 +93,8 @@ impl ReplicaConfig {
     /// Default election timeout range.
     pub const ELECTION_TIMEOUT: (Duration, Duration) = DEFAULT_ELECTION_TIMEOUT;
 
-    /// Creates a configuration with the defaults: a 250 ms heartbeat, a 1–1.5 s election timeout, a snapshot every
-    /// 10,000 entries or 64 MiB, and 500 retained entries.
+    /// Creates a configuration with the defaults: a 250 ms heartbeat, a 1–1.5 s election timeout, a
+    /// snapshot every 10,000 entries or 64 MiB, and 500 retained entries.
     pub fn new(
         dir: impl Into<PathBuf>,
         node_id: &Id<Node>,
@@ -118,8 +121,9 @@ impl ReplicaConfig {
         let stickiness = Timeouts::leader_stickiness(self.election_range.0);
         let config = Config {
             cluster_name: "swarm".into(),
-            // `ElectionTimer` triggers heartbeats and elections. openraft only uses these values as the heartbeat and
-            // vote RPC timeouts, and as the period during which a follower rejects other candidates.
+            // `ElectionTimer` triggers heartbeats and elections. openraft only uses these values as
+            // the heartbeat and vote RPC timeouts, and as the period during which a follower
+            // rejects other candidates.
             enable_tick: false,
             heartbeat_interval: millis(stickiness * 4 / 5),
             election_timeout_min: millis(stickiness * 9 / 10),
@@ -147,7 +151,8 @@ fn millis(duration: Duration) -> u64 {
 /// Timeout for sending and installing a snapshot, sized for 100 MB over a slow link.
 const SNAPSHOT_TIMEOUT_MS: u64 = 120_000;
 
-/// Member of the Raft group. Clones share the same state. Call [`Replica::shutdown`] before dropping the last clone.
+/// Member of the Raft group. Clones share the same state. Call [`Replica::shutdown`] before
+/// dropping the last clone.
 #[derive(Clone)]
 pub struct Replica(ErasedArc<Inner>);
 
@@ -179,8 +184,8 @@ struct Inner {
 }
 
 impl Replica {
-    /// Opens the directory and restores the log, vote and snapshot. Returns [`StoreError::Corrupted`] with the file name
-    /// if the data is corrupted.
+    /// Opens the directory and restores the log, vote and snapshot. Returns
+    /// [`StoreError::Corrupted`] with the file name if the data is corrupted.
     pub async fn open(
         mut config: ReplicaConfig,
         transport: Arc<dyn Transport>,
@@ -304,19 +309,20 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns whether this replica has ever been in a group. Returns `false` after only [`Self::prepare_join`] or an
-    /// interrupted [`Self::bootstrap`].
+    /// Returns whether this replica has ever been in a group. Returns `false` after only
+    /// [`Self::prepare_join`] or an interrupted [`Self::bootstrap`].
     pub fn is_initialized(&self) -> bool {
         self.0.consensus.get().is_some_and(|c| c.in_group())
     }
 
-    /// Returns the Raft ID, which is assigned once by [`Self::bootstrap`] or [`Self::prepare_join`] and persisted.
+    /// Returns the Raft ID, which is assigned once by [`Self::bootstrap`] or [`Self::prepare_join`]
+    /// and persisted.
     pub fn raft_id(&self) -> Option<u64> {
         self.0.consensus.get().map(|c| c.raft_id)
     }
 
-    /// Creates a new group with this replica as the only member and waits until it is the leader. An interrupted
-    /// bootstrap is resumed with its original Raft ID.
+    /// Creates a new group with this replica as the only member and waits until it is the leader.
+    /// An interrupted bootstrap is resumed with its original Raft ID.
     pub async fn bootstrap(&self, raft_id: u64) -> Result<(), StoreError> {
         if self.raft_id().is_none() {
             self.prepare_join(raft_id).await?;
@@ -331,8 +337,8 @@ impl Replica {
         consensus.wait_for_leadership().await
     }
 
-    /// Persists the Raft ID assigned by the leader and starts accepting RPCs. [`Replica::add_member`] on the leader only
-    /// completes after this call.
+    /// Persists the Raft ID assigned by the leader and starts accepting RPCs.
+    /// [`Replica::add_member`] on the leader only completes after this call.
     pub async fn prepare_join(&self, raft_id: u64) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         if self.raft_id().is_some() {
@@ -362,16 +368,16 @@ impl Replica {
         self.consensus()?.read_barrier().boxed().await
     }
 
-    /// Adds a member as a learner and promotes it to voter once it has caught up, waiting at most two minutes. Updates
-    /// the address of an existing member. Leader only.
+    /// Adds a member as a learner and promotes it to voter once it has caught up, waiting at most
+    /// two minutes. Updates the address of an existing member. Leader only.
     pub async fn add_member(&self, member: Member) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.add_member(&member).boxed().await
     }
 
-    /// Removes the member on the specified node. Fails if the removal would lose quorum. To remove itself, the leader
-    /// transfers leadership and returns [`StoreError::NotLeader`], and the caller must retry on the successor. Leader
-    /// only.
+    /// Removes the member on the specified node. Fails if the removal would lose quorum. To remove
+    /// itself, the leader transfers leadership and returns [`StoreError::NotLeader`], and the
+    /// caller must retry on the successor. Leader only.
     pub async fn remove_member(&self, node_id: &Id<Node>) -> Result<(), StoreError> {
         let _guard = self.0.membership_lock.lock().await;
         self.consensus()?.remove_member(node_id).boxed().await
@@ -395,7 +401,8 @@ impl Replica {
         self.0.limits.send_replace(limits);
     }
 
-    /// Fails if the disk is nearly full. Callers should then avoid adding data, so that the replica can keep operating.
+    /// Fails if the disk is nearly full. Callers should then avoid adding data, so that the replica
+    /// can keep operating.
     pub fn check_disk_space(&self) -> Result<(), InsufficientSpace> {
         self.0.admission.check_disk_not_full()
     }
@@ -426,18 +433,20 @@ impl Replica {
         ArchiveMeta { index: view.version(), term, saved_at, members }
     }
 
-    /// Returns a receiver for the member list, ordered by Raft ID. It is updated when a change reaches this replica,
-    /// before the change is committed.
+    /// Returns a receiver for the member list, ordered by Raft ID. It is updated when a change
+    /// reaches this replica, before the change is committed.
     pub fn watch_members(&self) -> watch::Receiver<Vec<Member>> {
         self.0.group_members.subscribe()
     }
 
-    /// Returns a receiver that is set to `Some` on an unrecoverable storage or Raft core failure. The node must then shut down.
+    /// Returns a receiver that is set to `Some` on an unrecoverable storage or Raft core failure.
+    /// The node must then shut down.
     pub fn watch_fatal_error(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal_error.subscribe()
     }
 
-    /// Stops the replica, flushes pending writes and closes the files. The store retains its last view.
+    /// Stops the replica, flushes pending writes and closes the files. The store retains its last
+    /// view.
     pub async fn shutdown(&self) {
         self.0.cancel.cancel();
         self.0.log.stop_waiting_for_space();

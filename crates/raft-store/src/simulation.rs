@@ -1,7 +1,8 @@
-//! Support for deterministic simulation tests: a disk with power loss, a contended CPU, and replica inspection.
+//! Support for deterministic simulation tests: a disk with power loss, a contended CPU, and replica
+//! inspection.
 //!
-//! All work runs on the awaiting thread and uses only tokio's clock, so runs are exactly reproducible from a seed.
-//! Requires the `simulation` feature.
+//! All work runs on the awaiting thread and uses only tokio's clock, so runs are exactly
+//! reproducible from a seed. Requires the `simulation` feature.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -44,7 +45,8 @@ pub struct RpcSummary {
     pub target: u64,
     /// Term of the sender.
     pub term: u64,
-    /// Raft ID of the member that claims leadership of the term. Only set for appends and heartbeats.
+    /// Raft ID of the member that claims leadership of the term. Only set for appends and
+    /// heartbeats.
     pub leader: Option<u64>,
     /// Human-readable description.
     pub description: String,

@@ -19,8 +19,9 @@ use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 use committer::Committer;
 
-/// Maximum encoded size of a transaction in bytes, enough for a 1,000 KiB config. A command contains at most two
-/// transactions of this size, so a follower can receive it within a few heartbeats.
+/// Maximum encoded size of a transaction in bytes, enough for a 1,000 KiB config. A command
+/// contains at most two transactions of this size, so a follower can receive it within a few
+/// heartbeats.
 pub const MAX_COMMAND_BYTES: usize = 4 << 20;
 
 /// Handle to the store. Clones share the same state.
@@ -33,7 +34,8 @@ struct Inner {
 }
 
 enum StoreMode {
-    /// The lock is held until a transaction is applied, so each transaction observes all previous ones.
+    /// The lock is held until a transaction is applied, so each transaction observes all previous
+    /// ones.
     Standalone {
         write_lock: Mutex<()>,
     },
@@ -73,7 +75,8 @@ impl Store {
         Store(ErasedArc::new(Inner { publisher, mode }))
     }
 
-    /// Returns the latest locally applied view. It may be stale on a follower; see [`crate::Replica::read_barrier`].
+    /// Returns the latest locally applied view. It may be stale on a follower; see
+    /// [`crate::Replica::read_barrier`].
     pub fn view(&self) -> View {
         self.0.publisher.view()
     }
@@ -83,17 +86,19 @@ impl Store {
         self.0.publisher.subscribe()
     }
 
-    /// Subscribes to all commits after `version`, which must come from a view or a commit. Returns [`Lagged`] if that
-    /// version is no longer or not yet available locally.
+    /// Subscribes to all commits after `version`, which must come from a view or a commit. Returns
+    /// [`Lagged`] if that version is no longer or not yet available locally.
     pub fn subscribe_after(&self, version: u64) -> Result<Subscription, Lagged> {
         self.0.publisher.subscribe_after(version)
     }
 
-    /// Runs `body` on the latest view and returns once its writes are durable on a majority and applied locally.
+    /// Runs `body` on the latest view and returns once its writes are durable on a majority and
+    /// applied locally.
     ///
-    /// Transactions that arrive while a command is in flight share one command and one sync, but each observes all
-    /// previous transactions. `body` may run multiple times. A transaction without writes is not proposed. `now` is
-    /// the caller's wall-clock time. Returns [`StoreError::NotLeader`] on followers.
+    /// Transactions that arrive while a command is in flight share one command and one sync, but
+    /// each observes all previous transactions. `body` may run multiple times. A transaction
+    /// without writes is not proposed. `now` is the caller's wall-clock time. Returns
+    /// [`StoreError::NotLeader`] on followers.
     pub async fn transact<R: Send, E: From<StoreError>>(
         &self,
         now: UnixTime,
@@ -102,9 +107,10 @@ impl Store {
         self.transact_idempotent(now, None, body).await
     }
 
-    /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader changes. A repeated
-    /// request fails with [`StoreError::DuplicateRequest`], which contains the original version. The last 10,000 request
-    /// IDs are retained. Without an ID, it is the same as [`Self::transact`].
+    /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader
+    /// changes. A repeated request fails with [`StoreError::DuplicateRequest`], which contains the
+    /// original version. The last 10,000 request IDs are retained. Without an ID, it is the same as
+    /// [`Self::transact`].
     pub async fn transact_idempotent<R: Send, E: From<StoreError>>(
         &self,
         now: UnixTime,

@@ -1,4 +1,5 @@
-//! Transport between replicas. The manager implements it with gRPC over mutual TLS, and tests implement it in memory.
+//! Transport between replicas. The manager implements it with gRPC over mutual TLS, and tests
+//! implement it in memory.
 
 use std::pin::Pin;
 
@@ -17,7 +18,8 @@ pub enum RaftRpc {
     TransferLeader,
 }
 
-/// Ordered stream of snapshot chunks. Each chunk is at most [`crate::CHUNK_BYTES`] plus framing overhead.
+/// Ordered stream of snapshot chunks. Each chunk is at most [`crate::CHUNK_BYTES`] plus framing
+/// overhead.
 pub type ChunkStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, TransportError>> + Send>>;
 
 /// Error returned by an RPC between replicas.
@@ -41,7 +43,8 @@ pub enum TransportError {
     },
 }
 
-/// Sends opaque messages to other replicas. The caller enforces timeouts and may drop a call at any time.
+/// Sends opaque messages to other replicas. The caller enforces timeouts and may drop a call at any
+/// time.
 pub trait Transport: Send + Sync + 'static {
     /// Sends an RPC and returns the result of [`crate::Replica::handle_rpc`] on the target.
     fn call<'a>(
@@ -51,15 +54,17 @@ pub trait Transport: Send + Sync + 'static {
         body: Vec<u8>,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
-    /// Streams a snapshot and returns the result of [`crate::Replica::handle_snapshot`] on the target.
+    /// Streams a snapshot and returns the result of [`crate::Replica::handle_snapshot`] on the
+    /// target.
     fn install_snapshot<'a>(
         &'a self,
         target: &'a Member,
         chunks: ChunkStream,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
-    /// Resolves when the process of `target` has exited. A slow or unreachable target must not be reported. Never
-    /// resolves by default, which leaves the detection of a failed leader to the election timeout.
+    /// Resolves when the process of `target` has exited. A slow or unreachable target must not be
+    /// reported. Never resolves by default, which leaves the detection of a failed leader to the
+    /// election timeout.
     fn wait_for_exit<'a>(
         &'a self,
         _target: &'a Member,

@@ -47,8 +47,8 @@ impl NodeAccess for Assigner<'_> {
     }
 }
 
-/// Handles a task that fits on no node: preempts lower-priority tasks if possible, and otherwise reports it as
-/// unschedulable with `reason`.
+/// Handles a task that fits on no node: preempts lower-priority tasks if possible, and otherwise
+/// reports it as unschedulable with `reason`.
 pub(crate) fn preempt_or_reject(
     cluster: &mut ClusterView,
     search: &NodeSearch<'_>,

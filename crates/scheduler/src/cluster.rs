@@ -1,7 +1,7 @@
 //! The scheduler's view of the cluster.
 //!
-//! The caller keeps the view in sync with the store by adding and removing nodes and tasks individually. The operations
-//! are idempotent. A node must be added before its tasks.
+//! The caller keeps the view in sync with the store by adding and removing nodes and tasks
+//! individually. The operations are idempotent. A node must be added before its tasks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ impl ClusterView {
         self.nodes.remove(node_id);
     }
 
-    /// Records the current state of a task. An assigned, non-terminal task reserves resources, and a failed task is
-    /// added to the node's failure history. Tasks on unknown nodes are ignored.
+    /// Records the current state of a task. An assigned, non-terminal task reserves resources, and
+    /// a failed task is added to the node's failure history. Tasks on unknown nodes are ignored.
     pub fn put_task(&mut self, task: &Task) {
         let Some(node_id) = task.node_id() else { return };
         let Some(info) = self.nodes.get_mut(node_id).map(Arc::make_mut) else { return };
@@ -100,8 +100,8 @@ impl ClusterView {
         self.nodes.get_mut(node_id).map(Arc::make_mut)
     }
 
-    /// Modifies the tasks of a node. Unlike [`Self::node_mut`], this updates the cached rankings incrementally instead
-    /// of invalidating them.
+    /// Modifies the tasks of a node. Unlike [`Self::node_mut`], this updates the cached rankings
+    /// incrementally instead of invalidating them.
     pub(crate) fn update_node_tasks<R>(
         &mut self,
         node_id: &Id<Node>,

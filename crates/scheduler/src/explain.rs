@@ -1,4 +1,5 @@
-//! Explains why each node is or is not eligible for a task, using the same filters and ranking as scheduling.
+//! Explains why each node is or is not eligible for a task, using the same filters and ranking as
+//! scheduling.
 
 use swarm_api::id::IdBuf;
 use swarm_api::size::format_binary;
@@ -25,13 +26,16 @@ pub struct NodeFit {
     pub service_tasks: usize,
     /// Total number of active tasks on the node.
     pub total_tasks: usize,
-    /// Number of recent failures of the spec on the node, or 0 if it is below the penalty threshold.
+    /// Number of recent failures of the spec on the node, or 0 if it is below the penalty
+    /// threshold.
     pub recent_failures: usize,
-    /// Whether the node has the volumes that the task writes to. Set by the caller, which has the task history.
+    /// Whether the node has the volumes that the task writes to. Set by the caller, which has the
+    /// task history.
     pub has_volumes: bool,
 }
 
-/// Evaluates every node for one additional task of `group`, best node first. The group's task list is ignored.
+/// Evaluates every node for one additional task of `group`, best node first. The group's task list
+/// is ignored.
 pub fn explain(cluster: &ClusterView, group: &TaskGroup<'_>, now: UnixTime) -> Vec<NodeFit> {
     let search = NodeSearch::new(cluster, group, now);
     let requirements = &search.requirements;

@@ -1,5 +1,5 @@
-//! Filters that determine whether a node is eligible for a task, and their failure messages. Each filter inspects a
-//! single node and has no side effects.
+//! Filters that determine whether a node is eligible for a task, and their failure messages. Each
+//! filter inspects a single node and has no side effects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use swarm_api::{HostAccess, Node, Platform, TaskSpec, mount};
 use crate::node::NodeInfo;
 use crate::reservation::Reservation;
 
-/// A node filter. Filters are evaluated in declaration order, and summaries count only the first failure per node.
+/// A node filter. Filters are evaluated in declaration order, and summaries count only the first
+/// failure per node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Filter {
     Ready,
@@ -39,7 +40,8 @@ const BUILTIN_DRIVERS: [(&str, &[&str]); 3] = [
 /// Node requirements shared by the tasks of a group.
 pub(crate) struct Requirements {
     pub(crate) reservation: Arc<Reservation>,
-    /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control API rejects such specs.
+    /// Parsed constraints, or `None` if any is invalid, in which case no node matches. The control
+    /// API rejects such specs.
     pub(crate) constraints: Option<Vec<Constraint>>,
     pub(crate) platforms: Vec<(String, String)>,
     /// The task's host access, if it includes CDI devices or GPUs.
@@ -51,7 +53,8 @@ pub(crate) struct Requirements {
     /// Features used by the spec that older nodes would ignore.
     pub(crate) features: Vec<&'static Feature>,
     pub(crate) max_replicas: u64,
-    /// Whether the tasks write to a single-writer volume. Volumes are node-local, so the limit applies per node.
+    /// Whether the tasks write to a single-writer volume. Volumes are node-local, so the limit
+    /// applies per node.
     pub(crate) is_exclusive_writer: bool,
 }
 
@@ -124,7 +127,8 @@ impl Requirements {
     }
 }
 
-/// Returns whether the node satisfies the constraints, platforms and devices of `spec`, regardless of its state and its tasks.
+/// Returns whether the node satisfies the constraints, platforms and devices of `spec`, regardless
+/// of its state and its tasks.
 pub fn matches_placement(node: &Node, spec: &TaskSpec) -> bool {
     if missing_device(host_access(spec), node).is_some() {
         return false;
@@ -184,8 +188,8 @@ fn is_builtin(kind: &str, name: &str) -> bool {
         .any(|(builtin_kind, names)| *builtin_kind == kind && names.contains(&name))
 }
 
-/// Returns whether the node lists plugins of this kind but not the specified driver. A `:latest` suffix on plugin names
-/// is ignored.
+/// Returns whether the node lists plugins of this kind but not the specified driver. A `:latest`
+/// suffix on plugin names is ignored.
 pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, String)) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let mut listed =
@@ -224,8 +228,9 @@ pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String
 }
 
 impl Filter {
-    /// Filters that depend only on the node. Their inputs from the task spec must be part of `ranking_cache::Profile`, because
-    /// services with equal profiles share the set of eligible nodes.
+    /// Filters that depend only on the node. Their inputs from the task spec must be part of
+    /// `ranking_cache::Profile`, because services with equal profiles share the set of eligible
+    /// nodes.
     pub(crate) const NODE_FILTERS: [Filter; 7] = [
         Filter::Ready,
         Filter::Disk,

@@ -37,7 +37,8 @@ impl<'a> Candidate<'a> {
         Self { task_id, node_id: None, predecessor: None }
     }
 
-    /// Returns whether the task may be placed on the node: it is preassigned to that node or to none.
+    /// Returns whether the task may be placed on the node: it is preassigned to that node or to
+    /// none.
     pub(crate) fn allows_node(&self, node_id: &Id<Node>) -> bool {
         self.node_id.is_none_or(|preassigned| preassigned == node_id)
     }
@@ -57,7 +58,8 @@ pub struct Decision {
 pub enum Outcome {
     /// The task is assigned to this node. Its resources are already reserved in the cluster view.
     Assigned(IdBuf<Node>),
-    /// The task is assigned and its resources are reserved, but its predecessor must stop before it starts.
+    /// The task is assigned and its resources are reserved, but its predecessor must stop before it
+    /// starts.
     StopFirst {
         /// The assigned node.
         node_id: IdBuf<Node>,

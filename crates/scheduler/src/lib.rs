@@ -1,9 +1,11 @@
 //! Task scheduling: assigns each task to a node, or reports why no node is suitable.
 //!
-//! The scheduler is deterministic. It does not read the clock, perform I/O, allocate addresses or ports, or modify
-//! objects. The caller keeps a [`ClusterView`] in sync with the nodes and tasks, and calls:
+//! The scheduler is deterministic. It does not read the clock, perform I/O, allocate addresses or
+//! ports, or modify objects. The caller keeps a [`ClusterView`] in sync with the nodes and tasks,
+//! and calls:
 //!
-//! - `schedule` to assign pending tasks. `filter` selects the eligible nodes, and `ranking_cache` and `spread` order them.
+//! - `schedule` to assign pending tasks. `filter` selects the eligible nodes, and `ranking_cache`
+//!   and `spread` order them.
 //! - `explain` to evaluate a task against every node.
 //! - `rebalance` to compute moves that even out the load.
 #![forbid(unsafe_code)]

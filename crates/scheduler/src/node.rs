@@ -18,7 +18,8 @@ use crate::resources::NodeResources;
 const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
 /// Number of recent failures of a spec at which a node is penalized.
 const FAILURE_THRESHOLD: usize = 5;
-/// Maximum number of failures recorded per node and spec. Additional entries would not affect any decision.
+/// Maximum number of failures recorded per node and spec. Additional entries would not affect any
+/// decision.
 const MAX_RECORDED_FAILURES: usize = 64;
 
 /// A node and its tasks.
@@ -29,7 +30,8 @@ pub struct NodeInfo {
     active_by_service: FxHashMap<ArcId<Service>, usize>,
     active_count: usize,
     pub(crate) resources: NodeResources,
-    /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for its predecessor to stop.
+    /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for
+    /// its predecessor to stop.
     host_ports: HashMap<(i32, u32), usize>,
     /// Failure times by task ID, keyed by service ID and spec version.
     failures: HashMap<(IdBuf<Service>, u64), FailureTimes>,
@@ -53,7 +55,8 @@ impl NodeInfo {
         self.active_by_service.get(service_id).copied().unwrap_or(0)
     }
 
-    /// Returns whether an active task of the service with this name is stored as assigned to this node.
+    /// Returns whether an active task of the service with this name is stored as assigned to this
+    /// node.
     pub(crate) fn has_active_task_of(&self, service_name: &str) -> bool {
         self.tasks.values().any(|task| task.active && task.reservation.service_name == service_name)
     }
@@ -79,7 +82,8 @@ impl NodeInfo {
         self.host_ports.contains_key(port)
     }
 
-    /// Returns the number of recent failures of a spec on this node, or 0 if it is below [`FAILURE_THRESHOLD`].
+    /// Returns the number of recent failures of a spec on this node, or 0 if it is below
+    /// [`FAILURE_THRESHOLD`].
     pub(crate) fn recent_failures(
         &self,
         service_id: &Id<Service>,

@@ -1,5 +1,5 @@
-//! Preemption of lower-priority tasks. Resources of tasks that are already stopping are treated as free, so no task is
-//! preempted unnecessarily.
+//! Preemption of lower-priority tasks. Resources of tasks that are already stopping are treated as
+//! free, so no task is preempted unnecessarily.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use swarm_api::{Node, PlacementPreference};
 
-/// Returns the node's label value at each level of the tree. A missing label is treated as empty, and preferences on
-/// other attributes are ignored.
+/// Returns the node's label value at each level of the tree. A missing label is treated as empty,
+/// and preferences on other attributes are ignored.
 pub(crate) fn label_path<'n>(node: &'n Node, preferences: &[PlacementPreference]) -> Vec<&'n str> {
     preferences.iter().filter_map(|p| label_value(node, &p.spread)).collect()
 }

@@ -1,8 +1,9 @@
-//! Cached node rankings for each branch of the spread preferences. A ranking ignores per-service state; `search` adds
-//! that lazily for the top-ranked nodes.
+//! Cached node rankings for each branch of the spread preferences. A ranking ignores per-service
+//! state; `search` adds that lazily for the top-ranked nodes.
 //!
-//! Groups with the same node requirements share a ranking, so each node is filtered once instead of once per service.
-//! The cluster view invalidates the cache on any change other than a scheduler assignment.
+//! Groups with the same node requirements share a ranking, so each node is filtered once instead of
+//! once per service. The cluster view invalidates the cache on any change other than a scheduler
+//! assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::node::NodeInfo;
 use crate::nodes::Nodes;
 use crate::preference::label_path;
 
-/// Maximum number of cached rankings. Clusters with many distinct requirements continually create new rankings.
+/// Maximum number of cached rankings. Clusters with many distinct requirements continually create
+/// new rankings.
 const MAX_CACHED_RANKINGS: usize = 32;
 
 /// Rank of a node for a service with no tasks on it. Lower is better.
@@ -35,8 +37,8 @@ impl BaseRank {
     }
 }
 
-/// Requirements of a group that do not depend on a node's tasks. Groups with equal profiles share a ranking, so the
-/// profile must include every input of `Filter::NODE_FILTERS`.
+/// Requirements of a group that do not depend on a node's tasks. Groups with equal profiles share a
+/// ranking, so the profile must include every input of `Filter::NODE_FILTERS`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) constraints: Vec<String>,
@@ -155,8 +157,8 @@ impl Rankings {
         }
     }
 
-    /// Removes the ranking for `profile` from the cache and updates it, or builds a new ranking. The caller returns it
-    /// with [`Self::put_back`].
+    /// Removes the ranking for `profile` from the cache and updates it, or builds a new ranking.
+    /// The caller returns it with [`Self::put_back`].
     pub(crate) fn take(
         &mut self,
         nodes: &Nodes,

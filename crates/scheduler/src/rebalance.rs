@@ -1,5 +1,5 @@
-//! Rebalancing of tasks after nodes join or recover. Every move improves the balance under the ordering that `schedule`
-//! uses, so tasks are never moved back and rebalancing terminates.
+//! Rebalancing of tasks after nodes join or recover. Every move improves the balance under the
+//! ordering that `schedule` uses, so tasks are never moved back and rebalancing terminates.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -44,11 +44,13 @@ pub enum Imbalance {
 pub struct RebalanceLimits {
     /// Maximum number of moves per call.
     pub max_moves: usize,
-    /// Minimum difference in total task count at which two nodes are unbalanced. Values below 2 are treated as 2.
+    /// Minimum difference in total task count at which two nodes are unbalanced. Values below 2 are
+    /// treated as 2.
     pub min_task_difference: usize,
 }
 
-/// Returns the best moves for the tasks in `groups`. Each candidate must specify its current node, and is moved at most once.
+/// Returns the best moves for the tasks in `groups`. Each candidate must specify its current node,
+/// and is moved at most once.
 pub fn rebalance(
     cluster: &mut ClusterView,
     groups: &[TaskGroup<'_>],
@@ -76,8 +78,8 @@ pub fn rebalance(
         apply_move(cluster, group, task_move, now);
         moves.push(task_move.clone());
 
-        // Drop the groups that have no move. Moving the tasks of other groups only changes the total task counts, so it
-        // is unlikely to create a move for them.
+        // Drop the groups that have no move. Moving the tasks of other groups only changes the
+        // total task counts, so it is unlikely to create a move for them.
         pending = proposals.into_iter().map(|(group, _)| group).collect();
     }
     moves
@@ -182,8 +184,8 @@ impl Loads {
         self.nodes.get(id).map(|load| load.counts.as_slice())
     }
 
-    /// Returns the imbalance that moving one task would reduce. Returns `None` if the move has no benefit or worsens a
-    /// higher-priority imbalance.
+    /// Returns the imbalance that moving one task would reduce. Returns `None` if the move has no
+    /// benefit or worsens a higher-priority imbalance.
     fn reduced_imbalance(
         &self,
         from: &Id<Node>,

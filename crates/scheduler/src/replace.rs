@@ -1,6 +1,6 @@
-//! Scheduling of replacement tasks. A replacement runs alongside its predecessor if overlap is requested and both fit;
-//! otherwise it is assigned as if the predecessor had stopped. In both cases the node can prepare the new task while the
-//! old one is still running.
+//! Scheduling of replacement tasks. A replacement runs alongside its predecessor if overlap is
+//! requested and both fit; otherwise it is assigned as if the predecessor had stopped. In both
+//! cases the node can prepare the new task while the old one is still running.
 
 use swarm_api::Node;
 use swarm_api::id::IdBuf;
@@ -45,7 +45,8 @@ pub(crate) fn schedule_replacement(
     Decision { task_id, outcome }
 }
 
-/// Assigns the task to its preassigned node, or otherwise to the best node. Returns `None` if it does not fit.
+/// Assigns the task to its preassigned node, or otherwise to the best node. Returns `None` if it
+/// does not fit.
 fn try_assign(
     cluster: &mut ClusterView,
     search: &NodeSearch<'_>,

@@ -1,4 +1,5 @@
-//! Node resources that a task consumes: reservations and host-mode ports. Resource limits are ignored.
+//! Node resources that a task consumes: reservations and host-mode ports. Resource limits are
+//! ignored.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,7 +7,8 @@ use std::sync::Arc;
 use swarm_api::id::{ArcId, Id};
 use swarm_api::{PortConfig, PublishMode, Resources, Service, Task, TaskSpec};
 
-/// Number of reservations that later tasks can share. The tasks of several services are interleaved in a commit.
+/// Number of reservations that later tasks can share. The tasks of several services are interleaved
+/// in a commit.
 const MAX_RECENT: usize = 16;
 
 /// Reservations and host-mode ports of one task.

@@ -31,8 +31,8 @@ pub struct NodeResources {
     reserved: Amounts,
     /// Instance names of each named resource kind.
     named_instances: BTreeMap<String, Vec<String>>,
-    /// Number of tasks using each named resource, by kind and name. The count is 2 while a replacement waits for its
-    /// predecessor to stop.
+    /// Number of tasks using each named resource, by kind and name. The count is 2 while a
+    /// replacement waits for its predecessor to stop.
     instance_users: BTreeMap<(String, String), usize>,
 }
 
@@ -64,8 +64,8 @@ impl NodeResources {
         accounting
     }
 
-    /// Reserves the task's resources, including its assigned named resources. Returns `false` if the task does not fit
-    /// or a named resource no longer exists.
+    /// Reserves the task's resources, including its assigned named resources. Returns `false` if
+    /// the task does not fit or a named resource no longer exists.
     pub fn try_reserve(&mut self, task: &Task) -> bool {
         let reservation = Reservation::from_task(task);
         let fits = task.assigned_generic_resources.iter().all(|claim| self.has_instances(claim))

@@ -1,4 +1,5 @@
-//! Scheduling of task groups. Preassigned tasks, such as global service tasks, are only validated against their node.
+//! Scheduling of task groups. Preassigned tasks, such as global service tasks, are only validated
+//! against their node.
 
 use swarm_api::Node;
 use swarm_api::id::Id;
@@ -11,9 +12,9 @@ use crate::group::{Candidate, Decision, Outcome, TaskGroup};
 use crate::replace::schedule_replacement;
 use crate::search::NodeSearch;
 
-/// Schedules all tasks in `groups` and reserves their resources in `cluster`. Preassigned tasks and replacements are
-/// handled first, followed by the remaining tasks in group order. `now` is the current time, used to identify recent
-/// failures.
+/// Schedules all tasks in `groups` and reserves their resources in `cluster`. Preassigned tasks and
+/// replacements are handled first, followed by the remaining tasks in group order. `now` is the
+/// current time, used to identify recent failures.
 pub fn schedule(
     cluster: &mut ClusterView,
     groups: &[TaskGroup<'_>],

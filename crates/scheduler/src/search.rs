@@ -1,5 +1,5 @@
-//! Node selection for a task group: filtering and ranking. Shared by scheduling, explanation and rebalancing so that
-//! their results are consistent.
+//! Node selection for a task group: filtering and ranking. Shared by scheduling, explanation and
+//! rebalancing so that their results are consistent.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ impl<'g> NodeSearch<'g> {
         now: UnixTime,
     ) -> NodeSearch<'g> {
         let reservation = Reservation::new(group.service_id, group.spec, group.ports);
-        // Without reservations a node never fills up, so binpacking would put every task on one node.
+        // Without reservations a node never fills up, so binpacking would put every task on one
+        // node.
         let has_reservations = reservation.nano_cpus > 0 || reservation.memory_bytes > 0;
         let binpack = cluster.strategy == PlacementStrategy::Binpack && has_reservations;
         let requirements = Requirements::new(reservation, group.spec, &group.network_drivers);
@@ -42,7 +43,8 @@ impl<'g> NodeSearch<'g> {
         self.binpack
     }
 
-    /// Returns the number of recent failures of the spec on the node, or 0 if it is below the penalty threshold.
+    /// Returns the number of recent failures of the spec on the node, or 0 if it is below the
+    /// penalty threshold.
     pub(crate) fn recent_failures(&self, info: &NodeInfo) -> usize {
         info.recent_failures(self.group.service_id, self.group.spec_version, self.now)
     }

@@ -1,5 +1,5 @@
-//! Decision tree for spread preferences. Branches correspond to label values, and leaves contain ranked nodes. Each task
-//! is assigned to the branch with the fewest tasks, skipping full branches.
+//! Decision tree for spread preferences. Branches correspond to label values, and leaves contain
+//! ranked nodes. Each task is assigned to the branch with the fewest tasks, skipping full branches.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, btree_set};
@@ -7,7 +7,8 @@ use std::iter::Peekable;
 
 use crate::ranking_cache::{BaseRank, Leaf, Ranking};
 
-/// Rank of a node; lower is better. `node_index` is the node's position in ID order and breaks ties deterministically.
+/// Rank of a node; lower is better. `node_index` is the node's position in ID order and breaks ties
+/// deterministically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) failures: usize,
@@ -37,7 +38,8 @@ pub(crate) struct Branch<'r> {
 }
 
 impl<'r> Branch<'r> {
-    /// Builds the tree. `tasks` contains the service's task count in each leaf, including tasks on ineligible nodes.
+    /// Builds the tree. `tasks` contains the service's task count in each leaf, including tasks on
+    /// ineligible nodes.
     pub(crate) fn new(ranking: &'r Ranking, tasks: &[usize]) -> Branch<'r> {
         let mut tree = Branch::default();
         for (leaf, tasks) in ranking.leaves.iter().zip(tasks) {
@@ -80,8 +82,8 @@ impl<'r> Branch<'r> {
     }
 }
 
-/// Priority queue of the nodes in a leaf. Per-service state can only worsen a node's base rank, so full ranks are
-/// computed lazily, starting from the front.
+/// Priority queue of the nodes in a leaf. Per-service state can only worsen a node's base rank, so
+/// full ranks are computed lazily, starting from the front.
 struct NodeQueue<'r> {
     unranked: Peekable<btree_set::Iter<'r, BaseRank>>,
     ranked: BinaryHeap<Reverse<Rank>>,

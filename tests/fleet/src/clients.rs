@@ -1,5 +1,5 @@
-//! Clients that use the API during the deployment, and their latencies. They send the requests of `swarmctl service ls`,
-//! `swarmctl top` and the web UI through the same SDK, but render nothing.
+//! Clients that use the API during the deployment, and their latencies. They send the requests of
+//! `swarmctl service ls`, `swarmctl top` and the web UI through the same SDK, but render nothing.
 #![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::path::PathBuf;
@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Named series of latencies.
 pub type Latencies = Vec<(&'static str, Vec<Duration>)>;
 
-/// Runs the clients until `done` is canceled and the dashboard shows `tasks` running tasks. `service` must exist.
+/// Runs the clients until `done` is canceled and the dashboard shows `tasks` running tasks.
+/// `service` must exist.
 pub async fn run(
     socket: PathBuf,
     service: String,
@@ -61,7 +62,8 @@ pub async fn run(
     ]
 }
 
-/// Runs `request` with pauses of `interval` until `done` is canceled, and once more. Returns the latencies.
+/// Runs `request` with pauses of `interval` until `done` is canceled, and once more. Returns the
+/// latencies.
 async fn repeat<F: Future<Output = ()>>(
     interval: Duration,
     done: &CancellationToken,
@@ -87,8 +89,8 @@ async fn poll(client: &Client) {
     client.usage().get_usage(GetUsageRequest::default()).await.unwrap();
 }
 
-/// Maintains the cache of `top` and the web UI until it shows `tasks` running tasks. Returns the times between the
-/// changes of that number.
+/// Maintains the cache of `top` and the web UI until it shows `tasks` running tasks. Returns the
+/// times between the changes of that number.
 async fn follow(client: &Client, tasks: u64) -> Vec<Duration> {
     let mut updates = Subscription::start(client.clone().into(), Selection::Cluster);
     let mut cache = Cache::default();

@@ -1,12 +1,14 @@
-//! Scale benchmark with thousands of simulated agents and millions of tasks. Measures the time until all tasks are
-//! assigned and running, the latency of clients during the deployment, and the managers' CPU and memory usage.
+//! Scale benchmark with thousands of simulated agents and millions of tasks. Measures the time
+//! until all tasks are assigned and running, the latency of clients during the deployment, and the
+//! managers' CPU and memory usage.
 //!
-//! The leader (reconcilers, dispatcher and all other components), the three Raft replica processes and their disks are
-//! real. The agents are simulated: they run in the leader process, call the dispatcher without TLS, and start no
-//! containers. `cargo xtask bench fleet` runs the benchmark, which prints one tab-separated line per metric: name, unit
-//! and value.
+//! The leader (reconcilers, dispatcher and all other components), the three Raft replica processes
+//! and their disks are real. The agents are simulated: they run in the leader process, call the
+//! dispatcher without TLS, and start no containers. `cargo xtask bench fleet` runs the benchmark,
+//! which prints one tab-separated line per metric: name, unit and value.
 //!
-//! `fleet-bench DIR AGENTS TASKS [--no-clients]` creates `DIR`, which must not exist, and removes it on exit.
+//! `fleet-bench DIR AGENTS TASKS [--no-clients]` creates `DIR`, which must not exist, and removes
+//! it on exit.
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
@@ -262,7 +264,8 @@ fn node(number: usize) -> Node {
     }
 }
 
-/// Creates services with `tasks` tasks in total. Several services share each commit to model concurrent clients.
+/// Creates services with `tasks` tasks in total. Several services share each commit to model
+/// concurrent clients.
 async fn deploy(store: &Store, tasks: usize) {
     let numbers: Vec<usize> = (0..tasks.div_ceil(TASKS_PER_SERVICE)).collect();
     for batch in numbers.chunks(SERVICE_BATCH_SIZE) {

@@ -1,4 +1,5 @@
-//! Three replicas connected over loopback TCP: the leader in this process and the followers in child processes.
+//! Three replicas connected over loopback TCP: the leader in this process and the followers in
+//! child processes.
 #![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::io::{BufRead, BufReader};

@@ -1,6 +1,6 @@
-//! Simulated worker agent. It registers with the current leader and advances each task toward its desired state without
-//! running containers. Tasks and agents fail at random. Started tasks write to their volumes, also while the agent is
-//! disconnected.
+//! Simulated worker agent. It registers with the current leader and advances each task toward its
+//! desired state without running containers. Tasks and agents fail at random. Started tasks write
+//! to their volumes, also while the agent is disconnected.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -281,7 +281,8 @@ impl Agent {
         }
     }
 
-    /// Advances the moves to this node and reports them. A lost report is repeated in the next tick.
+    /// Advances the moves to this node and reports them. A lost report is repeated in the next
+    /// tick.
     async fn report_volumes(&self) {
         let should_fail = || self.world.faults_enabled() && self.world.chance(0.02);
         let report = self.world.volumes.lock().advance(&self.node_id, should_fail);

@@ -19,7 +19,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses the arguments. Fails with a usage message on an unknown option or scenario, or an invalid value.
+    /// Parses the arguments. Fails with a usage message on an unknown option or scenario, or an
+    /// invalid value.
     pub fn parse(args: &[String], scenarios: ScenarioList<'_>) -> Result<Options, String> {
         let scenario = scenarios.first().map_or("", |(name, _)| name).to_owned();
         let mut options =

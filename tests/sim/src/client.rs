@@ -1,7 +1,7 @@
 //! Simulated clients that perform sequential register operations and record the results.
 //!
-//! A register is a secret with a fixed name and the value in its data. Like the manager API, clients follow leader
-//! redirects, retry with the same request ID, and read after a read barrier.
+//! A register is a secret with a fixed name and the value in its data. Like the manager API,
+//! clients follow leader redirects, retry with the same request ID, and read after a read barrier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,7 +150,8 @@ impl Client {
         None
     }
 
-    /// Sets the register to `to` if its value is `from`, retrying with the same request ID, and records the outcome.
+    /// Sets the register to `to` if its value is `from`, retrying with the same request ID, and
+    /// records the outcome.
     async fn swap(&mut self, register: usize, from: Value, to: Value) -> Outcome {
         let request_id = format!("c-{}", self.unique_value());
         let id = self.world.with_rng(swarm_api::id::new_id);
@@ -248,7 +249,8 @@ impl Client {
         self.world.trace.record(format!("client {} {message}", self.number));
     }
 
-    /// Retries a write until it is acknowledged, and returns the elapsed time. Fails after `timeout`.
+    /// Retries a write until it is acknowledged, and returns the elapsed time. Fails after
+    /// `timeout`.
     pub async fn wait_for_write(&mut self, timeout: Duration) -> Result<Duration, String> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < timeout && !self.world.aborted.is_cancelled() {

@@ -71,7 +71,8 @@ async fn crash_and_restart(world: &Arc<World>, host: usize, duration: Duration) 
     world.start(host).await;
 }
 
-/// Makes any number of hosts believe that the running leader has exited. This may cause an election, but must be safe.
+/// Makes any number of hosts believe that the running leader has exited. This may cause an
+/// election, but must be safe.
 fn report_false_exit(world: &Arc<World>) {
     let Some((leader, _)) = world.leader() else { return };
     for observer in world.running_hosts().into_iter().filter(|_| world.chance(0.7)) {

@@ -1,7 +1,7 @@
 //! Records client operations and checks the history for linearizability.
 //!
-//! The search is provided by a library (the Wing-Gong algorithm with Lowe's memoization). Each register is checked
-//! separately, which is equivalent to checking all of them together.
+//! The search is provided by a library (the Wing-Gong algorithm with Lowe's memoization). Each
+//! register is checked separately, which is equivalent to checking all of them together.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,8 @@ enum Event {
 }
 
 impl Recorder {
-    /// Records the invocation of an operation. `fallback` is its outcome if no response is recorded.
+    /// Records the invocation of an operation. `fallback` is its outcome if no response is
+    /// recorded.
     pub fn begin(&self, register: usize, fallback: Option<Op>) -> PendingOp {
         let mut state = self.state.lock();
         let op_id = state.outcomes.len();
@@ -130,7 +131,8 @@ impl Recorder {
     }
 }
 
-/// Converts events to the checker's format. Operations without a response complete at the end of the history.
+/// Converts events to the checker's format. Operations without a response complete at the end of
+/// the history.
 fn to_actions(events: &[Event], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
     let mut actions = Vec::new();
     let mut unanswered = Vec::new();

@@ -39,7 +39,8 @@ pub struct Host {
     pub processor: SimulatedCpu,
     pub instance: Option<Instance>,
     pub start_count: u32,
-    /// Generation of the instance that is powered on, or 0 if none. Set before the replica is opened.
+    /// Generation of the instance that is powered on, or 0 if none. Set before the replica is
+    /// opened.
     pub powered_generation: u32,
     /// Wall clock offset in nanoseconds.
     pub clock_skew_ns: i64,

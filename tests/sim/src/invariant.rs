@@ -1,5 +1,5 @@
-//! Safety invariants, one per module. Each invariant receives observations, keeps the state that it needs, and reports
-//! violations. Never weaken an invariant to make a run pass.
+//! Safety invariants, one per module. Each invariant receives observations, keeps the state that it
+//! needs, and reports violations. Never weaken an invariant to make a run pass.
 
 use swarm_raft_store::View;
 use swarm_raft_store::simulation::{EntrySummary, ReplicaStatus, RpcSummary};
@@ -32,7 +32,8 @@ mod version_monotonic;
 /// State of a replica at one point in time.
 pub struct Observation<'a> {
     pub host: usize,
-    /// Previous observation of this instance. As an exception, its `log` field has already been updated to the current log.
+    /// Previous observation of this instance. As an exception, its `log` field has already been
+    /// updated to the current log.
     pub previous: &'a ObservedState,
     pub status: &'a ReplicaStatus,
     /// Log entries added since the previous observation.
@@ -65,7 +66,8 @@ trait Invariant: Send {
         Ok(())
     }
 
-    /// Discards the state for a host with a wiped disk, which is no longer bound by its earlier votes.
+    /// Discards the state for a host with a wiped disk, which is no longer bound by its earlier
+    /// votes.
     fn reset_host(&mut self, _host: usize) {}
 }
 

@@ -1,8 +1,9 @@
-//! Deterministic simulator that runs whole manager groups in one thread, with the network, clocks and disks controlled
-//! by a seed.
+//! Deterministic simulator that runs whole manager groups in one thread, with the network, clocks
+//! and disks controlled by a seed.
 //!
-//! Each seed runs in a separate process, so that no state leaks between runs. The simulator is invoked by `cargo xtask
-//! sim` and by this package's test. Time is simulated, so the results are not performance measurements.
+//! Each seed runs in a separate process, so that no state leaks between runs. The simulator is
+//! invoked by `cargo xtask sim` and by this package's test. Time is simulated, so the results are
+//! not performance measurements.
 
 mod agent;
 mod cli;

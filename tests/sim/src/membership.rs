@@ -105,8 +105,8 @@ pub async fn remove(world: &Arc<World>, host: usize) {
     world.trace.record(format!("{name}: {message}"));
 }
 
-/// Returns whether the group has at least three members, and all of them are running voters that still have their Raft
-/// state. Only then is it safe to lose a disk.
+/// Returns whether the group has at least three members, and all of them are running voters that
+/// still have their Raft state. Only then is it safe to lose a disk.
 pub fn is_intact(world: &World) -> bool {
     let members = members(world);
     let all_intact = members.iter().all(|state| state.is_voter && is_running(world, state));

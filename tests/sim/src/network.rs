@@ -1,4 +1,5 @@
-//! Simulated network. Messages can be delayed, reordered, duplicated or lost, and links can fail in one or both directions.
+//! Simulated network. Messages can be delayed, reordered, duplicated or lost, and links can fail in
+//! one or both directions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use tokio_stream::StreamExt;
 use crate::host::{addr, index_from_addr, node_id};
 use crate::world::World;
 
-/// Probability that a cut link rejects a message, like a router without a route, instead of dropping it.
+/// Probability that a cut link rejects a message, like a router without a route, instead of
+/// dropping it.
 const REJECT_PROBABILITY: f64 = 0.3;
 
 enum Delivery {
@@ -119,7 +121,8 @@ impl Transport for SimTransport {
     }
 }
 
-/// Time after which a call without a response fails. Matches the keepalive timeout that `swarm-ca` configures for connections.
+/// Time after which a call without a response fails. Matches the keepalive timeout that `swarm-ca`
+/// configures for connections.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn time_out(to: usize) -> RpcResult {

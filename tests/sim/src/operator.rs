@@ -33,7 +33,8 @@ pub enum Workload {
     Simple,
     /// Many services with different constraints. Nodes are also drained and reactivated.
     Constrained,
-    /// A few services with one task and volumes, some of them shared. Nodes are drained, and moves are started and canceled.
+    /// A few services with one task and volumes, some of them shared. Nodes are drained, and moves
+    /// are started and canceled.
     Stateful,
 }
 
@@ -216,7 +217,8 @@ fn add_volumes(spec: &mut ServiceSpec, number: usize) {
     }
 }
 
-/// Adds a placement requirement selected by `number`: a port, constraint, replica limit, reservation or spread preference.
+/// Adds a placement requirement selected by `number`: a port, constraint, replica limit,
+/// reservation or spread preference.
 fn add_constraints(spec: &mut ServiceSpec, number: usize) {
     let order =
         if number.is_multiple_of(2) { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };

@@ -1,7 +1,7 @@
 //! Deterministic randomness for the simulator, provided by overriding the C library's `getrandom`.
 //!
-//! Hash map keys, the runtime's `select!` order, election timeouts and IDs all derive from this function. A seeded
-//! thread reads a pseudorandom stream; other threads read from the kernel.
+//! Hash map keys, the runtime's `select!` order, election timeouts and IDs all derive from this
+//! function. A seeded thread reads a pseudorandom stream; other threads read from the kernel.
 
 use std::cell::Cell;
 use std::ffi::{c_uint, c_void};
@@ -36,7 +36,8 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_
         // SAFETY: the arguments are forwarded unchanged, and the caller guarantees their validity.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     };
-    // SAFETY: the caller guarantees `length` writable bytes, and they are initialized before the slice is created.
+    // SAFETY: the caller guarantees `length` writable bytes, and they are initialized before the
+    // slice is created.
     let bytes = unsafe {
         std::ptr::write_bytes(buffer.cast::<u8>(), 0, length);
         std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length)

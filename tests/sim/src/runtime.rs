@@ -1,9 +1,9 @@
 //! A Tokio runtime on which `spawn_blocking` is deterministic.
 //!
-//! Blocking work runs in order on one seeded thread, and only while no task is runnable. That thread
-//! exits when its queue is empty, and only then do the tasks continue. Tokio does not advance a
-//! paused clock while blocking work is pending, so the work takes no simulated time. It must not
-//! wait for a task.
+//! Blocking work runs in order on one seeded thread, and only while no task is runnable. That
+//! thread exits when its queue is empty, and only then do the tasks continue. Tokio does not
+//! advance a paused clock while blocking work is pending, so the work takes no simulated time. It
+//! must not wait for a task.
 
 use std::io;
 use std::sync::Arc;

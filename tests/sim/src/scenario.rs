@@ -1,4 +1,5 @@
-//! Scenario registry and runner. A scenario covers a manager group from bootstrap to the final checks.
+//! Scenario registry and runner. A scenario covers a manager group from bootstrap to the final
+//! checks.
 
 use std::panic;
 use std::sync::Arc;
@@ -112,11 +113,12 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Stack size in bytes, large enough for unoptimized futures.
 const STACK_SIZE: usize = 16 << 20;
 
-/// Set by the panic hook, because a panic in a spawned task or a controller would otherwise be missed.
+/// Set by the panic hook, because a panic in a spawned task or a controller would otherwise be
+/// missed.
 static PANICKED: AtomicBool = AtomicBool::new(false);
 
-/// Runs one seed in this process and returns whether all invariants held. Prints a summary line, or the events that
-/// preceded the violation.
+/// Runs one seed in this process and returns whether all invariants held. Prints a summary line, or
+/// the events that preceded the violation.
 pub fn run_one(options: &Options) -> bool {
     let default_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

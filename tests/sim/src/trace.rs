@@ -1,4 +1,5 @@
-//! Event trace of a run. Events are counted and hashed, and the most recent are retained for debugging.
+//! Event trace of a run. Events are counted and hashed, and the most recent are retained for
+//! debugging.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,6 @@
-//! Volume copies on the simulated workers. The contents of a copy are the number of writes that it contains, so a task that
-//! runs on an empty, outdated or diverged copy is detected at its first write.
+//! Volume copies on the simulated workers. The contents of a copy are the number of writes that it
+//! contains, so a task that runs on an empty, outdated or diverged copy is detected at its first
+//! write.
 //!
 //! Each worker acts only on its own assignments, which may be outdated, as a real agent does.
 
@@ -44,7 +45,8 @@ impl VolumeDisks {
         worker.assigned.insert(volume.id.clone(), volume.clone());
     }
 
-    /// Removes the worker's assignments for which `should_remove` returns `true`. The copies remain.
+    /// Removes the worker's assignments for which `should_remove` returns `true`. The copies
+    /// remain.
     pub fn unassign(&mut self, node_id: &str, should_remove: impl Fn(&str) -> bool) {
         self.worker(node_id).assigned.retain(|id, _| !should_remove(id));
     }
@@ -58,8 +60,8 @@ impl VolumeDisks {
         })
     }
 
-    /// Writes once through each binding of the worker's started tasks. Fails if a copy lacks earlier writes or if another
-    /// worker has mounted the volume.
+    /// Writes once through each binding of the worker's started tasks. Fails if a copy lacks
+    /// earlier writes or if another worker has mounted the volume.
     pub fn write(&mut self, node_id: &str, bindings: &[&VolumeBinding]) -> Result<(), String> {
         self.worker(node_id).mounted = bindings.iter().map(|b| b.volume_id.clone()).collect();
 
@@ -86,7 +88,8 @@ impl VolumeDisks {
         Ok(())
     }
 
-    /// Advances the worker's moves and backups, and returns its report. `should_fail` injects failures.
+    /// Advances the worker's moves and backups, and returns its report. `should_fail` injects
+    /// failures.
     pub fn advance(
         &mut self,
         node_id: &str,

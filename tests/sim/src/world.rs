@@ -1,5 +1,5 @@
-//! Simulated hosts and network. Every event is recorded in the trace, and every observed replica state is checked
-//! against the invariants.
+//! Simulated hosts and network. Every event is recorded in the trace, and every observed replica
+//! state is checked against the invariants.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

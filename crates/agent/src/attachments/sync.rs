@@ -1,5 +1,5 @@
-//! The `SyncAttachments` call. Each request carries the version of the list that it replaces, so a delayed request
-//! cannot overwrite a newer list.
+//! The `SyncAttachments` call. Each request carries the version of the list that it replaces, so a
+//! delayed request cannot overwrite a newer list.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::session_state::Connection;
 
 /// Timeout for a single call, after which it is retried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of attempts. The first may use a stale version, and an abandoned call may be applied between two attempts.
+/// Maximum number of attempts. The first may use a stale version, and an abandoned call may be
+/// applied between two attempts.
 const MAX_ATTEMPTS: usize = 4;
 
 /// Last known state of the managers' attachment list.

@@ -1,6 +1,6 @@
-//! Checks name resolution and reachability from inside containers. One container per network checks every name, virtual
-//! IP and local task in the network, and a sample of the tasks on each other node.
-//! The remaining containers only resolve their own service name.
+//! Checks name resolution and reachability from inside containers. One container per network checks
+//! every name, virtual IP and local task in the network, and a sample of the tasks on each other
+//! node. The remaining containers only resolve their own service name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,8 +22,8 @@ use crate::networks::Networks;
 
 /// Timeout for a response from the local resolver.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of remote tasks per network above which a node checks a sample. Otherwise the packets of all nodes would grow
-/// with the square of the cluster's size.
+/// Number of remote tasks per network above which a node checks a sample. Otherwise the packets of
+/// all nodes would grow with the square of the cluster's size.
 const MAX_REMOTE_TASKS: usize = 128;
 /// Maximum number of containers checked concurrently. Each check uses a thread.
 const MAX_CONCURRENCY: usize = 16;
@@ -113,8 +113,8 @@ pub(super) async fn check(
     report
 }
 
-/// Returns the checks for a task. The first container in a network checks all endpoints; later containers check only
-/// their own service name.
+/// Returns the checks for a task. The first container in a network checks all endpoints; later
+/// containers check only their own service name.
 fn plan_checks(
     assignments: &Assignments,
     monitor: &PathMonitor,
@@ -194,8 +194,9 @@ fn expected_record(
     Some((format!("{}.{}", endpoint.service_name, network.name), expected))
 }
 
-/// Returns the addresses of all tasks on node `local_id`, and of at least one task on each other node. Each node selects
-/// a different sample, which is the same in every run, so that a repeated check finds the same fault.
+/// Returns the addresses of all tasks on node `local_id`, and of at least one task on each other
+/// node. Each node selects a different sample, which is the same in every run, so that a repeated
+/// check finds the same fault.
 fn select_addresses<'a>(
     backends: impl Iterator<Item = &'a Backend>,
     local_id: &Id<Node>,
@@ -271,7 +272,8 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
         report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
     }
 
-    // Group by network and node, because packet loss between two nodes affects every task on the remote node.
+    // Group by network and node, because packet loss between two nodes affects every task on the
+    // remote node.
     let mut unreachable: BTreeMap<&str, TasksByNode<'_>> = BTreeMap::new();
     for endpoint in assignments.endpoints.values() {
         let Some(network) = assignments.networks.get(endpoint.network_id()) else { continue };

@@ -1,5 +1,5 @@
-//! Checks the paths to other nodes with echo packets, both small and of the maximum size that a container may send. If
-//! there is no reply, the tunnel state is inspected to find the cause.
+//! Checks the paths to other nodes with echo packets, both small and of the maximum size that a
+//! container may send. If there is no reply, the tunnel state is inspected to find the cause.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +84,8 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
     report
 }
 
-/// Adds a problem for each path, or a single one if many paths of the same networks have the same problem.
+/// Adds a problem for each path, or a single one if many paths of the same networks have the same
+/// problem.
 fn summarize(problems: Problems, report: &mut Report) {
     let mut groups: BTreeMap<(String, String), Vec<PathProblem>> = BTreeMap::new();
     for (path, mut networks) in problems {

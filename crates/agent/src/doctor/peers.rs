@@ -19,14 +19,15 @@ use tokio::time::{sleep, timeout};
 use super::{Doctor, RECHECK_DELAY};
 use crate::assignment::Assignments;
 
-/// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network extends its probes. An
-/// unreachable node is detected earlier, by the timeouts of the connection.
+/// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network
+/// extends its probes. An unreachable node is detected earlier, by the timeouts of the connection.
 const PEER_TIMEOUT: Duration = Duration::from_secs(45);
 /// Number of peers that run their checks concurrently, because each one probes all other nodes.
 const MIN_CONCURRENT_PEERS: usize = 12;
 /// In a large cluster, the concurrency is raised so that the peers form at most this many groups.
 const MAX_PEER_GROUPS: usize = 4;
-/// Maximum tolerated clock skew. Larger values complicate log correlation and certificate validation.
+/// Maximum tolerated clock skew. Larger values complicate log correlation and certificate
+/// validation.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 /// Maximum size of a peer's response in bytes.
 const MAX_RESPONSE_SIZE: usize = 512 << 10;
@@ -165,8 +166,8 @@ impl Doctor {
     }
 }
 
-/// Returns how far the peer's `clock` is outside the interval in which the request was in flight, so that latency is not
-/// counted as skew.
+/// Returns how far the peer's `clock` is outside the interval in which the request was in flight,
+/// so that latency is not counted as skew.
 fn clock_skew(clock: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Duration {
     let ahead = clock.duration_since(received_at).unwrap_or_default();
     let behind = sent_at.duration_since(clock).unwrap_or_default();

@@ -1,5 +1,6 @@
-//! Checks the published ports of this node and of the next node in ID order, so that every node is checked by one peer.
-//! Only TCP ports are checked, because a UDP service is not guaranteed to reply.
+//! Checks the published ports of this node and of the next node in ID order, so that every node is
+//! checked by one peer. Only TCP ports are checked, because a UDP service is not guaranteed to
+//! reply.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

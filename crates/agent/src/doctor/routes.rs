@@ -1,4 +1,5 @@
-//! Checks that tasks accept connections on the ports of their routes. It connects from the proxy's network namespace.
+//! Checks that tasks accept connections on the ports of their routes. It connects from the proxy's
+//! network namespace.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -70,7 +71,8 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
     report
 }
 
-/// Returns each port to which requests are forwarded, with the address of one task. A task on this node is preferred.
+/// Returns each port to which requests are forwarded, with the address of one task. A task on this
+/// node is preferred.
 fn targets(
     service: &HttpServiceAssignment,
     is_local: impl Fn(&HttpBackend) -> bool,

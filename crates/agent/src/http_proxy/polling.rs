@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use swarm_http_proxy::supervisor::Report;
 
-/// Bounds of the interval while requests to former backends are in progress. It grows, because a stream can stay open for long.
+/// Bounds of the interval while requests to former backends are in progress. It grows, because a
+/// stream can stay open for long.
 const MIN_DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_DRAIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between attempts to correct an error, such as a port that is in use.

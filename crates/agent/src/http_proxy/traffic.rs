@@ -6,7 +6,8 @@ use swarm_api::id::IdBuf;
 use swarm_api::latency::BUCKET_COUNT;
 use swarm_api::{HttpTraffic, Service};
 
-/// Limits that keep a compromised proxy from making the heartbeat too large, after which the node would be declared down.
+/// Limits that keep a compromised proxy from making the heartbeat too large, after which the node
+/// would be declared down.
 const MAX_ENTRIES: usize = 10_000;
 const MAX_ID_BYTES: usize = 64;
 
@@ -45,8 +46,8 @@ impl TrafficBuffer {
         }
     }
 
-    /// Returns the traffic since the previous call. Active requests are repeated until the next collection, so that a slow
-    /// proxy does not appear idle.
+    /// Returns the traffic since the previous call. Active requests are repeated until the next
+    /// collection, so that a slow proxy does not appear idle.
     pub(super) fn take(&mut self) -> Vec<HttpTraffic> {
         let mut report = Vec::new();
         for (key, total) in std::mem::take(&mut self.0) {

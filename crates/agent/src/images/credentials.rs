@@ -1,4 +1,5 @@
-//! Converts registry credentials for the engine. Credentials are only sent to the registry that they were issued for.
+//! Converts registry credentials for the engine. Credentials are only sent to the registry that
+//! they were issued for.
 
 use swarm_api::RegistryAuth;
 use swarm_reference::ImageRef;

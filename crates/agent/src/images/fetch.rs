@@ -1,6 +1,7 @@
-//! Fetches images for tasks. An image referenced by digest is copied from a peer if possible, and otherwise pulled from
-//! its registry. An image referenced by tag is pulled from the registry first, because only the registry can resolve the
-//! current tag. If the pull fails, the peers are tried with a lower minimum throughput.
+//! Fetches images for tasks. An image referenced by digest is copied from a peer if possible, and
+//! otherwise pulled from its registry. An image referenced by tag is pulled from the registry
+//! first, because only the registry can resolve the current tag. If the pull fails, the peers are
+//! tried with a lower minimum throughput.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -33,9 +34,11 @@ use transfer::{Transfer, TransferError};
 
 /// Timeout for a worker's response, after which the next node is tried.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Timeout for a manager's response. The manager may have to wait for an election or for the cluster registry.
+/// Timeout for a manager's response. The manager may have to wait for an election or for the
+/// cluster registry.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Maximum number of concurrent lookups in the image store. Each uses a thread, and all tasks of a burst begin with one.
+/// Maximum number of concurrent lookups in the image store. Each uses a thread, and all tasks of a
+/// burst begin with one.
 const MAX_LOOKUPS: usize = 2;
 
 /// Image required by a task or a scan.
@@ -57,13 +60,15 @@ pub enum FetchError {
          update the service or stack with --with-registry-auth"
     )]
     Unauthorized { registry_error: ImageError, host: String },
-    /// The image belongs to the cluster registry, which workers can reach only through a manager, and no manager supplied it.
+    /// The image belongs to the cluster registry, which workers can reach only through a manager,
+    /// and no manager supplied it.
     #[error(
         "cannot pull {0}: the image is not in the cluster registry, or no manager can reach the \
          registry"
     )]
     NotRelayed(String),
-    /// A client with the `operator` role selected the image. The cluster may hold a copy that the task is not allowed to use.
+    /// A client with the `operator` role selected the image. The cluster may hold a copy that the
+    /// task is not allowed to use.
     #[error(
         "{registry_error}; no node has a copy that an operator of this stack is allowed to use \
          (see \
@@ -134,8 +139,9 @@ impl Fetcher {
         }
     }
 
-    /// Fetches one of the task's images if it is not present and returns the reference to create the container from. `auth`
-    /// applies to the image's registry. `progress` receives status messages.
+    /// Fetches one of the task's images if it is not present and returns the reference to create
+    /// the container from. `auth` applies to the image's registry. `progress` receives status
+    /// messages.
     pub async fn ensure_image(
         &self,
         task: &Task,
@@ -162,12 +168,13 @@ impl Fetcher {
         if request.restriction.is_none() || has_digest(reference) {
             return Ok(reference.to_owned());
         }
-        // Pin the digest, because a restricted fetch does not create the tag and an existing local tag with that name
-        // may refer to another image.
+        // Pin the digest, because a restricted fetch does not create the tag and an existing local
+        // tag with that name may refer to another image.
         Ok(format!("{reference}@{}", image.digest))
     }
 
-    /// Pulls the current image of a tag. Uses the local image if that fails, so that tasks restart during a registry outage.
+    /// Pulls the current image of a tag. Uses the local image if that fails, so that tasks restart
+    /// during a registry outage.
     async fn refresh(
         &self,
         request: &ImageRequest<'_>,
@@ -259,7 +266,8 @@ impl Fetcher {
         fetched.ok_or_else(|| FetchError::new(registry_error, request))
     }
 
-    /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request only to managers.
+    /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request
+    /// only to managers.
     pub async fn find_digest(&self, reference: &str) -> Option<String> {
         for (peer, _) in self.candidate_peers(reference) {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
@@ -277,7 +285,8 @@ impl Fetcher {
         None
     }
 
-    /// Returns the nodes to query, each with its timeout. Only managers resolve tags, because a worker could return any image.
+    /// Returns the nodes to query, each with its timeout. Only managers resolve tags, because a
+    /// worker could return any image.
     fn candidate_peers(&self, reference: &str) -> Vec<(Arc<PeerAssignment>, Duration)> {
         let Some(assignments) = self.assignments.borrow().clone() else { return Vec::new() };
         let session = self.session.borrow();

@@ -1,4 +1,5 @@
-//! Registry lookups for the image of a service, with the credentials and restrictions that its tasks have.
+//! Registry lookups for the image of a service, with the credentials and restrictions that its
+//! tasks have.
 
 use swarm_api::{ImageAccess, Platform, RegistryAuth};
 use swarm_image::{ImageError, ImageStore, Restriction};

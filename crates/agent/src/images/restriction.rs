@@ -1,4 +1,5 @@
-//! Converts the [`ImageAccess`] that the managers granted for an image into the engine's [`Restriction`].
+//! Converts the [`ImageAccess`] that the managers granted for an image into the engine's
+//! [`Restriction`].
 
 use swarm_api::ImageAccess;
 use swarm_image::Restriction;

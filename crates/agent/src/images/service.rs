@@ -1,5 +1,5 @@
-//! Image operations for local clients that the Docker API does not cover: resolving references, validating registry
-//! credentials and creating manifest lists.
+//! Image operations for local clients that the Docker API does not cover: resolving references,
+//! validating registry credentials and creating manifest lists.
 
 mod scan;
 
@@ -38,7 +38,8 @@ pub struct ImageService {
 }
 
 impl ImageService {
-    /// Creates the service. References are also resolved on other nodes while a fetcher is available.
+    /// Creates the service. References are also resolved on other nodes while a fetcher is
+    /// available.
     pub fn new(
         engine: Engine,
         fetcher: FetcherSource,
@@ -210,7 +211,8 @@ impl ImageService {
         };
         let access = rule.access(client, &parse_reference(reference)?);
 
-        // The request does not name a stack, so prefer one of the client's stacks that already has the image.
+        // The request does not name a stack, so prefer one of the client's stacks that already has
+        // the image.
         for stack in &client.stacks {
             let restriction = restriction::from_access(access, stack);
             if self.engine.images().get_allowed(reference, restriction.as_ref()).await.is_ok() {
@@ -221,7 +223,8 @@ impl ImageService {
         Ok(restriction::from_access(access, client.stacks.first().map_or("", String::as_str)))
     }
 
-    /// Resolves a reference on other nodes after the local lookup and the registry have failed with `error`.
+    /// Resolves a reference on other nodes after the local lookup and the registry have failed with
+    /// `error`.
     async fn resolve_in_cluster(
         &self,
         reference: &str,

@@ -1,8 +1,8 @@
 //! Serves images to other nodes.
 //!
-//! A node receives only the images of its assigned tasks, which the leader confirms for each request. Managers also
-//! relay these images from the cluster registry. A worker therefore needs only its node certificate to pull from that
-//! registry, and it cannot push.
+//! A node receives only the images of its assigned tasks, which the leader confirms for each
+//! request. Managers also relay these images from the cluster registry. A worker therefore needs
+//! only its node certificate to pull from that registry, and it cannot push.
 
 use std::io;
 use std::time::Duration;
@@ -29,7 +29,8 @@ use crate::session_state::SessionState;
 
 /// Bytes per message. Large enough that framing is negligible, and far below the 4 MiB gRPC limit.
 const CHUNK_SIZE: usize = 256 << 10;
-/// Timeout for the leader's authorization, including retries. Covers an election and the new session after it.
+/// Timeout for the leader's authorization, including retries. Covers an election and the new
+/// session after it.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -40,7 +41,8 @@ pub struct ImageSource {
 }
 
 impl ImageSource {
-    /// Returns the manifest digest of the image requested by node `caller`, or `None` if this node cannot supply it.
+    /// Returns the manifest digest of the image requested by node `caller`, or `None` if this node
+    /// cannot supply it.
     pub async fn find_image(
         &self,
         caller: &Id<Node>,
@@ -88,8 +90,8 @@ impl ImageSource {
         }
     }
 
-    /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part of the image of that node's
-    /// task, or the caller is a manager that scans the image.
+    /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part
+    /// of the image of that node's task, or the caller is a manager that scans the image.
     pub async fn open_blob(
         &self,
         caller: &Id<Node>,
@@ -134,7 +136,8 @@ impl ImageSource {
         }
     }
 
-    /// Returns the leader's grant, or `None` if the task is not assigned to the caller or uses a different image.
+    /// Returns the leader's grant, or `None` if the task is not assigned to the caller or uses a
+    /// different image.
     async fn authorize(
         &self,
         caller: &Id<Node>,

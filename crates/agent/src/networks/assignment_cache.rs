@@ -1,9 +1,11 @@
-//! On-disk cache of the latest network assignments, used when the daemon starts while no manager is reachable. DNS
-//! resolution and network repair depend on it until a session is established. The cache contains no secrets.
+//! On-disk cache of the latest network assignments, used when the daemon starts while no manager is
+//! reachable. DNS resolution and network repair depend on it until a session is established. The
+//! cache contains no secrets.
 //!
-//! The file is a log of assignment messages: one complete message followed by incremental changes. It is written before
-//! the kernel is updated, so it is never older than the kernel state. Changes are not synced, because a power loss also
-//! discards the kernel state. The next message from the managers replaces a corrupt file.
+//! The file is a log of assignment messages: one complete message followed by incremental changes.
+//! It is written before the kernel is updated, so it is never older than the kernel state. Changes
+//! are not synced, because a power loss also discards the kernel state. The next message from the
+//! managers replaces a corrupt file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +22,8 @@ use swarm_rpc::assignments_message::Type;
 
 use crate::assignment::Assignments;
 
-/// The file is rewritten once the appended changes exceed both this size in bytes and the size of the first message.
+/// The file is rewritten once the appended changes exceed both this size in bytes and the size of
+/// the first message.
 const MIN_COMPACTION_SIZE: usize = 256 << 10;
 
 /// Assignment cache file. Reads and writes are blocking.
@@ -47,7 +50,8 @@ impl AssignmentCache {
         Self { path: path.to_owned(), file: None }
     }
 
-    /// Reads the cached networks, endpoints and peers. Returns `None` if the file is missing or has no valid message.
+    /// Reads the cached networks, endpoints and peers. Returns `None` if the file is missing or has
+    /// no valid message.
     pub fn read(&self) -> Option<Assignments> {
         let bytes = match fs::read(&self.path) {
             Ok(bytes) => bytes,
@@ -137,8 +141,9 @@ fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
     bytes
 }
 
-/// Decodes and consumes the first message in `input`. Returns `None` if the message is incomplete or corrupt. A power
-/// loss can leave a partial message or zeros, which would otherwise decode as a message that removes everything.
+/// Decodes and consumes the first message in `input`. Returns `None` if the message is incomplete
+/// or corrupt. A power loss can leave a partial message or zeros, which would otherwise decode as a
+/// message that removes everything.
 fn take_message(input: &mut &[u8]) -> Option<AssignmentsMessage> {
     let mut body = *input;
     let length = prost::decode_length_delimiter(&mut body).ok()?;

@@ -52,7 +52,8 @@ impl OnDemandNetwork {
 }
 
 impl Networks {
-    /// Returns the address that this node has allocated for a task in a network that is configured per node.
+    /// Returns the address that this node has allocated for a task in a network that is configured
+    /// per node.
     pub fn instance_address(
         &self,
         network_id: &Id<Network>,

@@ -1,8 +1,9 @@
-//! Waits for a task's TCP sockets to reach a given state. A task without a health check is ready when it is listening. A
-//! task is stopped only after clients have stopped connecting, and its network is removed only after all sent data has been
-//! acknowledged.
+//! Waits for a task's TCP sockets to reach a given state. A task without a health check is ready
+//! when it is listening. A task is stopped only after clients have stopped connecting, and its
+//! network is removed only after all sent data has been acknowledged.
 //!
-//! Every wait has a timeout, because waiting only benefits clients and is not required for correctness.
+//! Every wait has a timeout, because waiting only benefits clients and is not required for
+//! correctness.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,13 +16,15 @@ use crate::networks::Networks;
 
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Shortest interval between checks for listening sockets. Requests may be waiting, and many servers start within milliseconds.
+/// Shortest interval between checks for listening sockets. Requests may be waiting, and many
+/// servers start within milliseconds.
 const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Ratio of the time waited to the interval between checks.
 const POLL_DIVISOR: u32 = 8;
 /// Timeout for a task to start listening. Slower applications need a health check.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
+/// Timeout for ports that are only exposed by the image, which the task's command often does not
+/// serve.
 const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive checks that must observe no change. A single check could fall into the gap
 /// between two connections of a busy client.
@@ -70,7 +73,8 @@ pub struct ConnectionMonitor<'a> {
 }
 
 impl<'a> ConnectionMonitor<'a> {
-    /// Creates a monitor. If the task does not have its own network namespace, all waits return immediately.
+    /// Creates a monitor. If the task does not have its own network namespace, all waits return
+    /// immediately.
     pub fn new(networks: &'a Networks, task_id: &'a Id<Task>) -> Self {
         Self { networks, task_id }
     }
@@ -96,7 +100,8 @@ impl<'a> ConnectionMonitor<'a> {
         self.poll_until(QUIET_TIMEOUT, POLL_INTERVAL, is_quiet).await;
     }
 
-    /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when the network is removed.
+    /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when
+    /// the network is removed.
     pub async fn wait_until_acked(&self) {
         let is_acked =
             || sock_diag::connected_tcp().is_ok_and(|all| !all.iter().any(has_unacked_data));
@@ -200,7 +205,8 @@ impl QuietPeriod {
     }
 }
 
-/// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the sockets cannot be listed.
+/// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the
+/// sockets cannot be listed.
 fn listening_ports() -> Option<BTreeSet<u16>> {
     let sockets = sock_diag::listening_tcp().ok()?;
     let reachable = sockets.iter().filter(|socket| is_non_loopback(socket));
@@ -211,7 +217,8 @@ fn is_non_loopback(socket: &TcpSocket) -> bool {
     !socket.local.ip().is_loopback()
 }
 
-/// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the peer.
+/// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the
+/// peer.
 fn has_unacked_data(socket: &TcpSocket) -> bool {
     let is_unacked = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
     // Data from the task that a proxy in this namespace has not forwarded yet.

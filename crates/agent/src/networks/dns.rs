@@ -1,4 +1,5 @@
-//! DNS for containers: the records of each network, and a resolver at 127.0.0.11 in each task's sandbox.
+//! DNS for containers: the records of each network, and a resolver at 127.0.0.11 in each task's
+//! sandbox.
 
 pub(super) mod zone;
 
@@ -25,7 +26,8 @@ pub(crate) fn dns_overrides(dns: &DnsConfig) -> DnsOverrides {
 }
 
 impl Networks {
-    /// Sends a network's records to the DNS server: the full zone the first time, and incremental changes afterward.
+    /// Sends a network's records to the DNS server: the full zone the first time, and incremental
+    /// changes afterward.
     pub(super) async fn apply_dns_records(
         &self,
         assignments: &Assignments,
@@ -50,8 +52,8 @@ impl Networks {
         }
     }
 
-    /// Relays published ports to the task using the PROXY protocol, which preserves client addresses. Each pair contains
-    /// a target port and a published address.
+    /// Relays published ports to the task using the PROXY protocol, which preserves client
+    /// addresses. Each pair contains a target port and a published address.
     pub(super) async fn start_proxy_relays(
         &self,
         task_id: &Id<Task>,
@@ -59,7 +61,8 @@ impl Networks {
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress_network_id.lock().clone();
-        // After a restart, the ingress network may not be assigned yet, but the relays are still running.
+        // After a restart, the ingress network may not be assigned yet, but the relays are still
+        // running.
         let attachment = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref());
         let Some((_, Some(address))) = attachment else { return Ok(()) };
 

@@ -20,8 +20,8 @@ use crate::assignment::Assignments;
 use crate::networks::in_flight::InFlight;
 use crate::session_state::{Connection, SessionState, next_connection};
 
-/// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a leader is elected within
-/// seconds and unreachable nodes are marked down.
+/// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a
+/// leader is elected within seconds and unreachable nodes are marked down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before asking the managers again. They usually hold the call while the task has requests.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -106,8 +106,8 @@ impl DrainWaiter {
         }
     }
 
-    /// Waits for the managers' confirmation, retrying on the next session if the current one closes. Returns whether the
-    /// task has requests in progress.
+    /// Waits for the managers' confirmation, retrying on the next session if the current one
+    /// closes. Returns whether the task has requests in progress.
     async fn wait_for_managers(&self, task: &Task) -> bool {
         let mut session = self.session.clone();
         let mut connection = session.borrow().connection.clone();
@@ -139,7 +139,8 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
     Ok(response.into_inner().has_requests)
 }
 
-/// Reports the version that both the networks and the HTTP proxy have applied, until the connection fails.
+/// Reports the version that both the networks and the HTTP proxy have applied, until the connection
+/// fails.
 pub async fn report_applied_version(
     connection: Connection,
     mut networks: watch::Receiver<AppliedVersion>,

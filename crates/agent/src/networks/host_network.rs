@@ -1,9 +1,9 @@
-//! Monitors the host's network configuration and detects conflicts with cluster networks. The host's routes and
-//! listening ports are reported to the managers, so that subnets do not overlap the routes and clients with the
-//! `operator` role cannot publish those ports.
+//! Monitors the host's network configuration and detects conflicts with cluster networks. The
+//! host's routes and listening ports are reported to the managers, so that subnets do not overlap
+//! the routes and clients with the `operator` role cannot publish those ports.
 //!
-//! A conflict occurs when a route, listening process or firewall rule is added after the network or service. Conflicts
-//! are logged and reported by `swarmctl doctor`.
+//! A conflict occurs when a route, listening process or firewall rule is added after the network or
+//! service. Conflicts are logged and reported by `swarmctl doctor`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -26,15 +26,17 @@ use super::Networks;
 use crate::assignment::Assignments;
 use crate::networks::plan;
 
-/// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts with many routes and sockets.
+/// Ratio of the check interval to the duration of the last check. Checks can be expensive on hosts
+/// with many routes and sockets.
 const INTERVAL_FACTOR: u32 = 100;
 /// Lower bound on the interval between checks.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
-/// Upper bound on the interval between checks. The interval is derived from the duration of the last check, which can
-/// include time spent waiting for network updates.
+/// Upper bound on the interval between checks. The interval is derived from the duration of the
+/// last check, which can include time spent waiting for network updates.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// First port of the ephemeral range. Ephemeral ports are not reported, because clients do not rely on their numbers.
+/// First port of the ephemeral range. Ephemeral ports are not reported, because clients do not rely
+/// on their numbers.
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 /// Maximum number of host ports reported to the managers.
 const MAX_PORTS: usize = 256;
@@ -60,7 +62,8 @@ pub struct HostNetwork {
 /// A conflict between the host network and a cluster network that breaks connectivity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Conflict {
-    /// A network's subnet overlaps a host route, so its containers cannot reach the route's destination.
+    /// A network's subnet overlaps a host route, so its containers cannot reach the route's
+    /// destination.
     Route { network: String, subnet: Ipv4Net, route: Ipv4Net },
     /// A host process is unreachable because a service publishes its port.
     Process { service: String, port: u32, listen_addr: SocketAddr },
@@ -153,7 +156,8 @@ impl Networks {
         state
     }
 
-    /// Like [`Networks::refresh_host_network`], but also returns the addresses of the listening TCP sockets.
+    /// Like [`Networks::refresh_host_network`], but also returns the addresses of the listening TCP
+    /// sockets.
     async fn read_host_network(&self) -> (HostNetwork, Vec<SocketAddr>) {
         let mut listen_addrs = Vec::new();
         let mut state = self.shared.host_network.borrow().clone();
@@ -196,8 +200,8 @@ impl Networks {
         (state, listen_addrs)
     }
 
-    /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container are excluded, because a
-    /// single service could otherwise exhaust the limit on reported ports.
+    /// Returns the UDP ports of host processes. Sockets that only reserve a port for a container
+    /// are excluded, because a single service could otherwise exhaust the limit on reported ports.
     async fn host_udp_ports(&self) -> Option<Vec<u32>> {
         let udp = swarm_overlay_net::Protocol::Udp;
         let reserved_before = self.shared.net.reserved_addresses(udp).await;
@@ -209,7 +213,8 @@ impl Networks {
             }
         };
 
-        // Reservations may change while the sockets are listed, so exclude those seen before and after.
+        // Reservations may change while the sockets are listed, so exclude those seen before and
+        // after.
         let reserved_after = self.shared.net.reserved_addresses(udp).await;
         bound.retain(|address| {
             !reserved_before.contains(address) && !reserved_after.contains(address)

@@ -48,8 +48,8 @@ impl InFlight {
         self.backends.iter().map(|backend| &*backend.task_id)
     }
 
-    /// Starts to track the backends that `endpoints` has removed from load balancing. Must be called
-    /// after the kernel's rules have changed, and before their version is reported.
+    /// Starts to track the backends that `endpoints` has removed from load balancing. Must be
+    /// called after the kernel's rules have changed, and before their version is reported.
     pub(super) fn record_applied(&mut self, endpoints: &Endpoints, now: Instant) {
         let previous = self.endpoints.replace(endpoints.clone());
 
@@ -85,7 +85,8 @@ impl InFlight {
         self.backends.iter().map(|backend| backend.network_id.clone()).collect()
     }
 
-    /// Releases the backends whose packets have arrived. The listing of `flows` began at `listed_at`.
+    /// Releases the backends whose packets have arrived. The listing of `flows` began at
+    /// `listed_at`.
     fn record_flows(
         &mut self,
         network_id: &Id<Network>,

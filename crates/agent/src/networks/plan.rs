@@ -1,4 +1,5 @@
-//! Converts assignments to data plane configuration: network tables and ingress ports. Performs no I/O.
+//! Converts assignments to data plane configuration: network tables and ingress ports. Performs no
+//! I/O.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -19,7 +20,8 @@ use zeroize::Zeroizing;
 
 use crate::assignment::Assignments;
 
-/// Error returned when a network cannot be configured yet. Reported by the tasks waiting for the network.
+/// Error returned when a network cannot be configured yet. Reported by the tasks waiting for the
+/// network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The allocator has not assigned an address to this node.
@@ -92,8 +94,8 @@ pub fn driver(network: &NetworkAssignment) -> Driver {
     Driver::from_spec(network.spec.as_ref())
 }
 
-/// Returns the services on the network with the tasks reachable from this node. On a bridge network, these are only the
-/// local tasks.
+/// Returns the services on the network with the tasks reachable from this node. On a bridge
+/// network, these are only the local tasks.
 pub fn reachable_endpoints<'a>(
     assignments: &'a Assignments,
     network: &'a NetworkAssignment,
@@ -113,7 +115,8 @@ pub fn reachable_endpoints<'a>(
     endpoints
 }
 
-/// Returns the data plane configuration of a macvlan or ipvlan network, and all of its IPv4 subnets.
+/// Returns the data plane configuration of a macvlan or ipvlan network, and all of its IPv4
+/// subnets.
 pub fn lan_network(
     network: &NetworkAssignment,
     options: LanOptions,
@@ -136,8 +139,8 @@ pub fn wireguard_mesh(assignments: &Assignments) -> Mesh {
         }
     }
 
-    // Keep peers that report the same address. A node that left and rejoined is listed twice, and only its newer keys
-    // complete a handshake.
+    // Keep peers that report the same address. A node that left and rejoined is listed twice, and
+    // only its newer keys complete a handshake.
     let peers = assignments.peers.values().filter_map(|peer| mesh_peer(peer)).collect();
     Mesh { secrets, peers }
 }
@@ -298,9 +301,11 @@ fn network_peer(peer: &PeerAssignment, network: &NetworkAssignment) -> Option<Pe
     })
 }
 
-/// Returns the peer's reported link MTU, limited so that it can safely lower the network's MTU on this node.
+/// Returns the peer's reported link MTU, limited so that it can safely lower the network's MTU on
+/// this node.
 ///
-/// The report is unverified, so it cannot override an explicit MTU or fall below the minimum required by real links and IPv6.
+/// The report is unverified, so it cannot override an explicit MTU or fall below the minimum
+/// required by real links and IPv6.
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
     const MIN_LINK_MTU: u32 = 1280;

@@ -1,5 +1,6 @@
-//! Tracks which networks are up on this node and which tasks reference them. Both are updated atomically: a network is
-//! removed only while unreferenced, and a task that references a network during its removal waits until it is recreated.
+//! Tracks which networks are up on this node and which tasks reference them. Both are updated
+//! atomically: a network is removed only while unreferenced, and a task that references a network
+//! during its removal waits until it is recreated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -62,7 +63,8 @@ impl NetworkRefs {
         self.task_refs.lock().remove(task);
     }
 
-    /// Marks a network as down if no task references it. Returns whether the network may be removed.
+    /// Marks a network as down if no task references it. Returns whether the network may be
+    /// removed.
     pub fn try_mark_removed(&self, id: &Id<Network>) -> bool {
         // Hold the lock until the network is marked as down. Otherwise a task could add a reference
         // in between, and still find the network up.
@@ -74,7 +76,8 @@ impl NetworkRefs {
         is_unused
     }
 
-    /// Waits until every network is up and contains the attachment's address, which may require a subnet expansion.
+    /// Waits until every network is up and contains the attachment's address, which may require a
+    /// subnet expansion.
     pub async fn wait_ready(
         &self,
         attachments: &[(IdBuf<Network>, Ipv4Addr)],

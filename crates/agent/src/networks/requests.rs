@@ -65,8 +65,8 @@ pub async fn wait_until_served(
     }
 }
 
-/// Local and remote addresses of the connections that had a request at every check, or `None` before
-/// the first check.
+/// Local and remote addresses of the connections that had a request at every check, or `None`
+/// before the first check.
 #[derive(Default)]
 struct PendingConnections(Option<BTreeSet<(SocketAddr, SocketAddr)>>);
 

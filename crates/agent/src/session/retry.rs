@@ -12,8 +12,9 @@ use tonic::{Code, Status};
 /// Delays between sessions, excluding jitter. They are short, so that a recovered manager is found
 /// within seconds.
 pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
-/// Penalty added to the attempt time of an unreachable manager, so that responsive managers are tried first. A relocated
-/// cluster has many stale addresses, each of which takes seconds to time out.
+/// Penalty added to the attempt time of an unreachable manager, so that responsive managers are
+/// tried first. A relocated cluster has many stale addresses, each of which takes seconds to time
+/// out.
 const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Selects the next manager based on the time of the last attempt with each.
@@ -30,8 +31,8 @@ impl ManagerPicker {
         Self { last_attempt_at: HashMap::new(), offset }
     }
 
-    /// Returns the least recently tried manager. Newly discovered managers are returned first, because all previous
-    /// addresses are stale if the managers have moved.
+    /// Returns the least recently tried manager. Newly discovered managers are returned first,
+    /// because all previous addresses are stale if the managers have moved.
     pub fn next<'m>(&mut self, managers: &'m [String]) -> Option<&'m String> {
         self.last_attempt_at.retain(|manager, _| managers.contains(manager));
 
@@ -47,14 +48,16 @@ impl ManagerPicker {
 
     /// Records that a session with `manager` failed with `status`.
     pub fn record_failure(&mut self, manager: &str, status: &Status, now: Instant) {
-        // Only transport errors have a source error, so a status without one was sent by the manager.
+        // Only transport errors have a source error, so a status without one was sent by the
+        // manager.
         let has_responded = status.source().is_none() && status.code() != Code::DeadlineExceeded;
         let attempt_at = if has_responded { now } else { now + UNREACHABLE_PENALTY };
         self.last_attempt_at.insert(manager.to_owned(), attempt_at);
     }
 
-    /// Returns whether to try the next manager immediately after `status`: the connection failed, so the attempt cost
-    /// the managers nothing, and another manager is not known to be unreachable.
+    /// Returns whether to try the next manager immediately after `status`: the connection failed,
+    /// so the attempt cost the managers nothing, and another manager is not known to be
+    /// unreachable.
     pub fn should_skip_backoff(&self, managers: &[String], status: &Status, now: Instant) -> bool {
         if !status.source().is_some_and(request_id::was_never_sent) {
             return false;

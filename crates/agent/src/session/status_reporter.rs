@@ -1,5 +1,5 @@
-//! Sends task statuses to the managers in batches. A rejected status does not block the rest of its batch and is resent
-//! without its details.
+//! Sends task statuses to the managers in batches. A rejected status does not block the rest of its
+//! batch and is resent without its details.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -58,8 +58,8 @@ fn is_permanent(rejection: &Status) -> bool {
     matches!(rejection.code(), Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted)
 }
 
-/// Sends each status in a separate call, retrying a rejected status without its details. Returns the statuses that were
-/// still rejected.
+/// Sends each status in a separate call, retrying a rejected status without its details. Returns
+/// the statuses that were still rejected.
 async fn send_individually(
     client: DispatcherClient<Channel>,
     session_id: &str,

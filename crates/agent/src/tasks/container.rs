@@ -1,6 +1,8 @@
-//! Container-backed [`Controller`]: fetches a task's image, creates its sandbox and container, and runs the container.
+//! Container-backed [`Controller`]: fetches a task's image, creates its sandbox and container, and
+//! runs the container.
 //!
-//! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after a restart.
+//! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after
+//! a restart.
 
 mod access;
 mod create;
@@ -87,7 +89,8 @@ impl NodeExecutor {
 impl Executor for NodeExecutor {
     fn describe(&self) -> BoxFuture<'_, NodeDescription> {
         Box::pin(async move {
-            // Prefer the cached host network state. A refresh can block on network updates, which would delay heartbeats.
+            // Prefer the cached host network state. A refresh can block on network updates, which
+            // would delay heartbeats.
             let cached = self.0.networks.host_network().borrow().clone();
             let host = if cached == HostNetwork::default() {
                 self.0.networks.refresh_host_network().await
@@ -253,7 +256,8 @@ impl Controller for ContainerController {
             let Some(container) = self.find_container() else { return Ok(()) };
             match container.phase {
                 Phase::Exited(_) => return Ok(()),
-                // A created container has an init process waiting for the start, which must also be stopped.
+                // A created container has an init process waiting for the start, which must also be
+                // stopped.
                 Phase::Created => return self.stop(&container).await,
                 Phase::Running => {}
             }
@@ -375,7 +379,8 @@ impl ContainerController {
         self.task.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
 
-    /// Returns the task error for an unhealthy container, with Docker's phrase and the last health check failure.
+    /// Returns the task error for an unhealthy container, with Docker's phrase and the last health
+    /// check failure.
     fn unhealthy_message(&self) -> String {
         let failure =
             self.find_container().map(|container| container.health_failure).unwrap_or_default();
@@ -397,7 +402,8 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Builds an insufficient disk space error. Includes the hostname, because the error is displayed on other nodes.
+    /// Builds an insufficient disk space error. Includes the hostname, because the error is
+    /// displayed on other nodes.
     fn disk_space_error(&self, shortage: &InsufficientSpace) -> StepError {
         fatal(shortage.with_location(&format!("node {}", self.node.node_info.hostname())))
     }
@@ -429,7 +435,8 @@ impl ContainerController {
             static_ipv6: self.static_ipv6(),
             userns,
             bridge_address: self.bridge_address(),
-            // Do not publish the ports before the container starts, because the previous task may still hold them.
+            // Do not publish the ports before the container starts, because the previous task may
+            // still hold them.
             host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
             proxy_protocol_ports: self.proxy_protocol_ports(),
             stack: spec::non_empty(stack::namespace(self.task.service_annotations.as_ref())),
@@ -489,8 +496,9 @@ impl ContainerController {
         Ok(attachments)
     }
 
-    /// Returns the kind of address that the task needs on the `bridge` network. A task without networks uses the bridge
-    /// only for external connectivity, so it is isolated from the other containers.
+    /// Returns the kind of address that the task needs on the `bridge` network. A task without
+    /// networks uses the bridge only for external connectivity, so it is isolated from the other
+    /// containers.
     fn bridge_address(&self) -> Option<AddressRequest> {
         if self.network_targets().any(|target| target == DEFAULT_NETWORK_NAME) {
             return Some(AddressRequest::Dynamic);
@@ -504,8 +512,8 @@ impl ContainerController {
         if has_spec_network { None } else { Some(AddressRequest::Isolated) }
     }
 
-    /// Returns the target port and published address of each PROXY protocol port. The node that accepted the connection
-    /// is unknown, so this node's address is used.
+    /// Returns the target port and published address of each PROXY protocol port. The node that
+    /// accepted the connection is unknown, so this node's address is used.
     fn proxy_protocol_ports(&self) -> Vec<(u16, SocketAddrV4)> {
         let node_address =
             self.node.node_info.data_path_addr.parse().unwrap_or(Ipv4Addr::UNSPECIFIED);

@@ -1,4 +1,5 @@
-//! Interface between a task's actor and its container, which allows actors to be tested without containers.
+//! Interface between a task's actor and its container, which allows actors to be tested without
+//! containers.
 //!
 //! Every method must be idempotent, because it may be called again after a daemon restart.
 
@@ -52,20 +53,24 @@ pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
 pub trait Controller: Send + Sync + 'static {
     /// Fetches the image, waits for the managed volumes, and creates the sandbox and the container.
     fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>>;
-    /// Starts the container, runs its hooks and waits until it is ready. A container with a health check is ready once healthy.
+    /// Starts the container, runs its hooks and waits until it is ready. A container with a health
+    /// check is ready once healthy.
     fn start(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Waits for the container to exit.
     fn wait(&self) -> BoxFuture<'_, Result<Exit, StepError>>;
-    /// Takes over a container created by a previous daemon and restores the state that was lost when that daemon exited.
+    /// Takes over a container created by a previous daemon and restores the state that was lost
+    /// when that daemon exited.
     fn resume(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Attaches the running container to exactly these networks, detaching it from any other.
     fn set_networks<'a>(
         &'a self,
         networks: &'a [NetworkAttachment],
     ) -> BoxFuture<'a, Result<(), StepError>>;
-    /// Releases the addresses, ports and DNS names of a terminated task. The container is retained for its logs.
+    /// Releases the addresses, ports and DNS names of a terminated task. The container is retained
+    /// for its logs.
     fn release_networks(&self) -> BoxFuture<'_, Result<(), StepError>>;
-    /// Sends the stop signal and kills the container after the grace period. Succeeds if the container never ran.
+    /// Sends the stop signal and kills the container after the grace period. Succeeds if the
+    /// container never ran.
     fn shutdown(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Removes the container and its sandbox.
     fn remove(&self) -> BoxFuture<'_, Result<(), StepError>>;
@@ -78,7 +83,8 @@ pub trait Controller: Send + Sync + 'static {
         let (_sender, receiver) = watch::channel(String::new());
         receiver
     }
-    /// Returns whether, as of the latest progress message, the task waits only for a move or restore to be committed.
+    /// Returns whether, as of the latest progress message, the task waits only for a move or
+    /// restore to be committed.
     fn is_awaiting_volumes(&self) -> bool {
         false
     }

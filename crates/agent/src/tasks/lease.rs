@@ -1,7 +1,8 @@
-//! Leases for singletons, which are services that must never run a task twice concurrently. The managers reschedule the
-//! singletons of an unreachable node, so the old containers must have stopped by then. Each heartbeat response renews
-//! one lease for all singletons on the node. The lease is passed to the shims, which stop the containers when it
-//! expires, even if the daemon is not running.
+//! Leases for singletons, which are services that must never run a task twice concurrently. The
+//! managers reschedule the singletons of an unreachable node, so the old containers must have
+//! stopped by then. Each heartbeat response renews one lease for all singletons on the node. The
+//! lease is passed to the shims, which stop the containers when it expires, even if the daemon is
+//! not running.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Limits the number of containers that are created or removed concurrently. This work is bound by the CPU and by kernel locks,
-//! so more concurrency would only add threads and memory, and would delay every task of a burst until the last one is ready.
+//! Limits the number of containers that are created or removed concurrently. This work is bound by
+//! the CPU and by kernel locks, so more concurrency would only add threads and memory, and would
+//! delay every task of a burst until the last one is ready.
 
 use std::num::NonZero;
 use std::time::Duration;
@@ -7,10 +8,11 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Concurrent operations per CPU. More than one, because an operation also waits for the disk and for RCU grace periods.
+/// Concurrent operations per CPU. More than one, because an operation also waits for the disk and
+/// for RCU grace periods.
 const PERMITS_PER_CPU: usize = 6;
-/// Time after which an operation continues without its permit, so that one that waits for a network, a volume or another
-/// task does not block the queue.
+/// Time after which an operation continues without its permit, so that one that waits for a
+/// network, a volume or another task does not block the queue.
 const MAX_HOLD: Duration = Duration::from_millis(250);
 
 /// First-in, first-out queue of container operations.
@@ -24,7 +26,8 @@ impl Default for ConcurrencyLimit {
 }
 
 impl ConcurrencyLimit {
-    /// Waits for a permit and runs `operation`. The future is allocated only then, so a queued task uses little memory.
+    /// Waits for a permit and runs `operation`. The future is allocated only then, so a queued task
+    /// uses little memory.
     pub async fn run<F: Future>(&self, operation: impl FnOnce() -> F) -> F::Output {
         // The semaphore is never closed.
         let permit = self.0.acquire().await.ok();

@@ -9,12 +9,14 @@ use tokio::sync::watch;
 /// Container label that lists the services that a task depends on, separated by commas.
 pub(crate) const DEPENDS_ON_LABEL: &str = "com.docker.swarm.service.depends_on";
 
-/// Shared state of a host shutdown. Once it has begun, contains the IDs of the tasks that must not stop yet.
+/// Shared state of a host shutdown. Once it has begun, contains the IDs of the tasks that must not
+/// stop yet.
 #[derive(Clone, Debug, Default)]
 pub struct ShutdownGate(watch::Sender<Option<BTreeSet<IdBuf<Task>>>>);
 
 impl ShutdownGate {
-    /// Begins the shutdown. All tasks stop, except that each task in `held` runs until it is released.
+    /// Begins the shutdown. All tasks stop, except that each task in `held` runs until it is
+    /// released.
     pub fn begin(&self, held: BTreeSet<IdBuf<Task>>) {
         self.0.send_replace(Some(held));
     }

@@ -20,7 +20,8 @@ use crate::tasks::store::TaskStore;
 
 /// Maximum number of statuses per call.
 const MAX_BATCH_LEN: usize = 2_000;
-/// Maximum batch size in bytes, unless a single status is larger. Managers accept messages of up to 8 MiB.
+/// Maximum batch size in bytes, unless a single status is larger. Managers accept messages of up to
+/// 8 MiB.
 const MAX_BATCH_BYTES: usize = 2 << 20;
 /// Minimum interval between calls while tasks are being prepared.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,8 +45,9 @@ pub struct StatusQueue {
     shared: Arc<Shared>,
 }
 
-/// Statuses in flight. Dropping a batch without completing it requeues them. Otherwise a session that closes during a
-/// call could lose a final status, and the managers would consider the task running indefinitely.
+/// Statuses in flight. Dropping a batch without completing it requeues them. Otherwise a session
+/// that closes during a call could lose a final status, and the managers would consider the task
+/// running indefinitely.
 pub struct Batch {
     status_queue: StatusQueue,
     updates: Vec<TaskStatusUpdate>,
@@ -92,7 +94,8 @@ struct Shared {
     tasks: Mutex<BTreeMap<IdBuf<Task>, Arc<Task>>>,
     /// Statuses that have not been sent yet, by task ID.
     pending: Mutex<BTreeMap<IdBuf<Task>, TaskStatus>>,
-    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every pushed status.
+    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every pushed
+    /// status.
     undelivered: watch::Sender<BTreeSet<IdBuf<Task>>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,

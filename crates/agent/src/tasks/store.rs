@@ -1,7 +1,8 @@
-//! Persists this node's tasks, so that a restarted daemon can resume them while no manager is reachable. Each task is
-//! stored in its own file, without secrets.
+//! Persists this node's tasks, so that a restarted daemon can resume them while no manager is
+//! reachable. Each task is stored in its own file, without secrets.
 //!
-//! A background thread writes the files so that tasks never block on disk I/O. Only the latest record of each task is queued.
+//! A background thread writes the files so that tasks never block on disk I/O. Only the latest
+//! record of each task is queued.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +21,8 @@ use swarm_disk::is_full;
 /// Delay before retrying a write that failed because the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// On-disk store of task records. Clones share the store. Dropping the last clone waits for pending writes.
+/// On-disk store of task records. Clones share the store. Dropping the last clone waits for pending
+/// writes.
 #[derive(Clone)]
 pub struct TaskStore {
     writer: Arc<Writer>,
@@ -89,8 +91,8 @@ impl TaskStore {
         self.enqueue(task_id, RecordChange::Delete);
     }
 
-    /// Reads all tasks with their last recorded status. A corrupt record is logged and renamed, and the managers then
-    /// treat its task as lost. Performs blocking I/O.
+    /// Reads all tasks with their last recorded status. A corrupt record is logged and renamed, and
+    /// the managers then treat its task as lost. Performs blocking I/O.
     pub fn load_tasks(&self) -> io::Result<Vec<Task>> {
         self.flush();
 
@@ -160,8 +162,8 @@ impl Shared {
         }
     }
 
-    /// Requeues the changes that failed for lack of disk space and waits before the next attempt. A deletion interrupts
-    /// the wait, because it frees space.
+    /// Requeues the changes that failed for lack of disk space and waits before the next attempt. A
+    /// deletion interrupts the wait, because it frees space.
     fn wait_for_space(&self, queue: &mut MutexGuard<'_, Queue>, remaining: Changes) {
         for (task_id, change) in remaining {
             // Do not overwrite a newer change to the same record.

@@ -26,9 +26,11 @@ use crate::tasks::step::{Step, failure_state, is_transient, next_step};
 
 /// Delay before retrying a step after a transient failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of transient failures of a step, after which the task fails so that the managers can reschedule it.
+/// Maximum number of transient failures of a step, after which the task fails so that the managers
+/// can reschedule it.
 const MAX_RETRIES: u32 = 30;
-/// Time for which a transient state is not reported. Most tasks are running by then, which saves a commit and a file write.
+/// Time for which a transient state is not reported. Most tasks are running by then, which saves a
+/// commit and a file write.
 const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Status message of a running task.
@@ -111,8 +113,8 @@ impl TaskActor {
         Self { gate, ..self }
     }
 
-    /// Runs the actor. Returns `true` if the task was removed, or `false` if the daemon is stopping, in which case the
-    /// container keeps running.
+    /// Runs the actor. Returns `true` if the task was removed, or `false` if the daemon is
+    /// stopping, in which case the container keeps running.
     pub async fn run(mut self) -> bool {
         self.resume().await;
 
@@ -315,9 +317,10 @@ impl TaskActor {
         self.fail(exit.to_string()).await;
     }
 
-    /// Returns whether the exit is a successful completion. Many processes exit with code 0 when their node shuts down,
-    /// so an exit before a reboot counts as a completion only for jobs. A job that the host shutdown stops may not have
-    /// finished its work, so it is not complete, as in a drain.
+    /// Returns whether the exit is a successful completion. Many processes exit with code 0 when
+    /// their node shuts down, so an exit before a reboot counts as a completion only for jobs. A
+    /// job that the host shutdown stops may not have finished its work, so it is not complete, as
+    /// in a drain.
     fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
         let was_interrupted = self.gate.has_begun() || (exit.node_restarted && !is_job);
@@ -355,7 +358,8 @@ impl TaskActor {
     }
 
     async fn shutdown(&mut self) {
-        // A stopping daemon does not wait for the grace period. The next daemon completes the shutdown.
+        // A stopping daemon does not wait for the grace period. The next daemon completes the
+        // shutdown.
         match self.cancel.run_until_cancelled(self.controller.shutdown()).await {
             Some(Ok(())) => self.transition(TaskState::Shutdown, "shutdown").await,
             Some(Err(error)) => self.fail(error.to_string()).await,
@@ -466,7 +470,8 @@ impl TaskActor {
         }
     }
 
-    /// Terminates the task with an error. During a host shutdown, the task is not at fault and uses no restart attempt.
+    /// Terminates the task with an error. During a host shutdown, the task is not at fault and uses
+    /// no restart attempt.
     async fn fail(&mut self, error: String) {
         if self.gate.has_begun() {
             return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
@@ -477,7 +482,8 @@ impl TaskActor {
         self.transition(state, &error).await;
     }
 
-    /// Moves the task to `state` and reports it. Does nothing unless `state` is later than the current state.
+    /// Moves the task to `state` and reports it. Does nothing unless `state` is later than the
+    /// current state.
     async fn transition(&mut self, state: TaskState, message: &str) {
         if state <= self.status.state() {
             return;
@@ -543,8 +549,8 @@ impl TaskActor {
     }
 }
 
-/// Attaches the container to `networks`. Sleeps before returning an error, so that the caller can retry immediately.
-/// Never returns if `networks` is `None`.
+/// Attaches the container to `networks`. Sleeps before returning an error, so that the caller can
+/// retry immediately. Never returns if `networks` is `None`.
 async fn attach(
     controller: &dyn Controller,
     networks: Option<Vec<NetworkAttachment>>,

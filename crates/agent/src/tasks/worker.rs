@@ -1,5 +1,6 @@
-//! Maintains one actor per assigned task: spawns actors for new tasks, forwards updates, and removes tasks that are no
-//! longer assigned. After a daemon restart, stored tasks resume without waiting for a manager.
+//! Maintains one actor per assigned task: spawns actors for new tasks, forwards updates, and
+//! removes tasks that are no longer assigned. After a daemon restart, stored tasks resume without
+//! waiting for a manager.
 
 use std::collections::HashMap;
 use std::io;
@@ -62,7 +63,8 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Applies assignments until canceled, then waits for the actors to exit. Containers keep running.
+    /// Applies assignments until canceled, then waits for the actors to exit. Containers keep
+    /// running.
     pub async fn run(mut self, mut assignments: watch::Receiver<Option<Arc<Assignments>>>) {
         loop {
             // Stored tasks keep running unchanged until the first assignments arrive.
@@ -137,7 +139,8 @@ fn request_removal(command: &mut TaskCommand) -> bool {
     true
 }
 
-/// Updates the command if the task's desired state or networks have changed. Returns whether it was updated.
+/// Updates the command if the task's desired state or networks have changed. Returns whether it was
+/// updated.
 fn update_command(command: &mut TaskCommand, task: &Task) -> bool {
     let TaskCommand::Run(current) = command else { return false };
     if current.desired_state == task.desired_state && current.networks == task.networks {

@@ -8,11 +8,11 @@ use swarm_engine::read_traffic;
 
 /// Milliseconds per clock tick. The kernel reports CPU time in hundredths of a second.
 const TICK_MS: u64 = 10;
-/// Indexes of the busy fields in the aggregate `cpu` line: user, nice, system, irq and softirq. The remaining fields are
-/// idle time or time stolen by the hypervisor.
+/// Indexes of the busy fields in the aggregate `cpu` line: user, nice, system, irq and softirq. The
+/// remaining fields are idle time or time stolen by the hypervisor.
 const BUSY_FIELDS: [usize; 5] = [0, 1, 2, 5, 6];
-/// Name prefixes of host-internal interfaces. Their traffic is either already counted on another interface or never
-/// leaves the host.
+/// Name prefixes of host-internal interfaces. Their traffic is either already counted on another
+/// interface or never leaves the host.
 const INTERNAL_PREFIXES: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virbr", "vx", "cni"];
 
 /// Cumulative and current resource usage of a host.
@@ -35,7 +35,8 @@ pub struct HostUsage {
 }
 
 impl HostUsage {
-    /// Reads the usage of the host and of the filesystem that contains `dir`. Performs blocking I/O.
+    /// Reads the usage of the host and of the filesystem that contains `dir`. Performs blocking
+    /// I/O.
     pub fn read(dir: &Path) -> Self {
         let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let memory_total = meminfo_bytes(&meminfo, "MemTotal:");

@@ -1,5 +1,5 @@
-//! Backups. The first applicable method makes the data consistent: a dump command, a clone of the paused containers' files,
-//! or stopping the tasks.
+//! Backups. The first applicable method makes the data consistent: a dump command, a clone of the
+//! paused containers' files, or stopping the tasks.
 
 use std::path::Path;
 use std::time::Duration;
@@ -47,8 +47,8 @@ fn as_suffix(output: &str) -> String {
 #[error("failed to delete old backups: {0}")]
 struct PruneError(#[from] JobError);
 
-/// Backs up the current copy and applies the retention policy. If the tasks were stopped, returns the pruning instead, so
-/// that it does not delay their restart.
+/// Backs up the current copy and applies the retention policy. If the tasks were stopped, returns
+/// the pruning instead, so that it does not delay their restart.
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let source = operation.current_data_dir().await?;
     let (repository, mut access) = operation.open_repository().await?;
@@ -100,7 +100,8 @@ async fn prune_after_operation(
     *access.prune_error = error;
 }
 
-/// Returns the method that was applied, and the clone to back up in place of the volume if there is one.
+/// Returns the method that was applied, and the clone to back up in place of the volume if there is
+/// one.
 async fn make_consistent(
     operation: &Operation,
     source: &Path,
@@ -128,8 +129,8 @@ async fn make_consistent(
     Ok((BackupConsistency::Stop, None))
 }
 
-/// Returns the running task container for the `before` command. If several use the volume, prefers one whose mount declares
-/// the command, and then one that can write.
+/// Returns the running task container for the `before` command. If several use the volume, prefers
+/// one whose mount declares the command, and then one that can write.
 fn dump_container(operation: &Operation) -> Option<ContainerState> {
     let name = operation.name();
     let copy = current_copy(&operation.volume);
@@ -194,7 +195,8 @@ fn dump_outcome(result: &ExecResult) -> Result<(), DumpError> {
     }
 }
 
-/// Clones the volume while its containers are paused. Returns `None` if the filesystem has no reflinks.
+/// Clones the volume while its containers are paused. Returns `None` if the filesystem has no
+/// reflinks.
 async fn clone_paused(
     operation: &Operation,
     source: &Path,

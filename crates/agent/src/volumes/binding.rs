@@ -24,7 +24,8 @@ pub struct Waiting {
 enum Wait {
     /// An operation is creating the copy.
     Commit(String),
-    /// The reconciler is about to provide the copy. Not reported, because each status is a Raft write.
+    /// The reconciler is about to provide the copy. Not reported, because each status is a Raft
+    /// write.
     Activation,
     /// Any other reason, such as a missing copy or a failure of the reconciler.
     Blocked(String),
@@ -83,7 +84,8 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
     let name = &binding.name;
     let access = context.engine.volumes().check_access(name, Some(bound_copy(binding))).await;
 
-    // Without assignments, the disk is authoritative, so that tasks can resume while no manager is reachable.
+    // Without assignments, the disk is authoritative, so that tasks can resume while no manager is
+    // reachable.
     let live = context.live_assignments().unwrap_or_default();
     let volume =
         live.volumes.get(binding.volume_id()).and_then(|assigned| assigned.volume.as_ref());
@@ -114,7 +116,8 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
     })
 }
 
-/// Returns the reason to wait that follows from the volume's state in the cluster, whatever is on the disk.
+/// Returns the reason to wait that follows from the volume's state in the cluster, whatever is on
+/// the disk.
 fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
     let name = &binding.name;
     let operation = volume.operation.as_ref();

@@ -32,7 +32,8 @@ pub struct VolumesConfig {
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
 }
 
-/// Lock of a repository. Holds the error of the last pruning that ran after its operation had ended.
+/// Lock of a repository. Holds the error of the last pruning that ran after its operation had
+/// ended.
 type RepositoryLock = Arc<tokio::sync::Mutex<Option<String>>>;
 
 /// Exclusive access to a repository among the jobs of this node.
@@ -51,7 +52,8 @@ pub struct Context {
     pub reports: Reports,
     /// Errors of the last reconciliation.
     pub errors: watch::Sender<ReconcileErrors>,
-    /// Notified when an operation has ended, so that the sizes of managed volumes are measured again.
+    /// Notified when an operation has ended, so that the sizes of managed volumes are measured
+    /// again.
     pub operation_ended: watch::Sender<()>,
     /// Notified when a task does not find its copy, which may have been deleted from the disk.
     pub rescan: Notify,
@@ -80,12 +82,14 @@ impl Context {
         }
     }
 
-    /// Returns the latest assignments that a manager has sent. The empty set of a removed node does not count.
+    /// Returns the latest assignments that a manager has sent. The empty set of a removed node does
+    /// not count.
     pub fn live_assignments(&self) -> Option<Arc<Assignments>> {
         self.assignments.borrow().clone().filter(|assignments| assignments.session_id.is_some())
     }
 
-    /// Waits until no other job of this node uses the repository and the number of jobs is below the limit.
+    /// Waits until no other job of this node uses the repository and the number of jobs is below
+    /// the limit.
     pub async fn access_repository(&self, repository: &BackupRepository) -> RepositoryAccess {
         let lock = {
             let mut locks = self.repositories.lock();

@@ -1,4 +1,5 @@
-//! The destination of a move. It receives the volume into a staging directory and reports the progress.
+//! The destination of a move. It receives the volume into a staging directory and reports the
+//! progress.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,12 +19,14 @@ use tonic::{Code, Status};
 use super::operation::{Operation, min_free_bytes};
 use super::relay;
 
-/// Retry policy for interrupted transfers. The total of about a minute covers a restart of the source's daemon.
+/// Retry policy for interrupted transfers. The total of about a minute covers a restart of the
+/// source's daemon.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 const MAX_RETRIES: usize = 35;
 /// Duration of an attempt after which earlier failures no longer count.
 const STABLE_DURATION: Duration = Duration::from_secs(60);
-/// Timeout for the source to accept the transfer. Longer than its waits for the assignment and the copy.
+/// Timeout for the source to accept the transfer. Longer than its waits for the assignment and the
+/// copy.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volume until the staged copy is complete.
@@ -139,7 +142,8 @@ async fn connect(
     }
 }
 
-/// Converts the status of the stream. A denial is retried, because the source may not have received its assignment yet.
+/// Converts the status of the stream. A denial is retried, because the source may not have received
+/// its assignment yet.
 fn source_error(operation: &Operation, status: &Status) -> JobError {
     let kind = match status.code() {
         Code::FailedPrecondition | Code::InvalidArgument | Code::Unimplemented => ErrorKind::Other,

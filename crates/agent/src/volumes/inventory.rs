@@ -1,5 +1,5 @@
-//! Publishes the node's named volumes and their sizes. Measuring walks the whole volume, so it becomes less frequent as a
-//! volume ages, and small changes are not published.
+//! Publishes the node's named volumes and their sizes. Measuring walks the whole volume, so it
+//! becomes less frequent as a volume ages, and small changes are not published.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use super::context::Context;
 
 /// Delay that combines a burst of changes into one listing.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
-/// Delay before the first measurement of a volume. It doubles after each one, up to [`MAX_INTERVAL`].
+/// Delay before the first measurement of a volume. It doubles after each one, up to
+/// [`MAX_INTERVAL`].
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum ratio of the interval to the time that it takes to measure all volumes.
@@ -41,7 +42,8 @@ impl Entry {
         Self { volume, size: None, interval: MIN_INTERVAL, due_at, duration: Duration::ZERO }
     }
 
-    /// Measures the volume and schedules the next measurement. `total` is the sum of the durations of all entries.
+    /// Measures the volume and schedules the next measurement. `total` is the sum of the durations
+    /// of all entries.
     async fn measure(&mut self, store: &VolumeStore, total: Duration) {
         let start = Instant::now();
         match store.size(&self.volume.name).await {

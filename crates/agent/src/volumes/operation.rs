@@ -35,11 +35,13 @@ use super::report::OperationKey;
 use super::repository::to_job_repository;
 use crate::assignment::Assignments;
 
-/// Time for the volume's containers to exit in addition to their grace period. Covers connection draining.
+/// Time for the volume's containers to exit in addition to their grace period. Covers connection
+/// draining.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for the reconciler to create or promote the current copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay before retrying a fence while a container is being created or another fence is being lifted.
+/// Delay before retrying a fence while a container is being created or another fence is being
+/// lifted.
 const FENCE_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Granularity of the free space that a job must leave, in bytes.
 const FREE_SPACE_STEP: usize = 1 << 20;
@@ -208,7 +210,8 @@ impl Operation {
         store.seal(&self.new_copy_id(), &self.spec.id, self.name(), labels).await.map_err(failure)
     }
 
-    /// Fails if a standalone container uses the local volume of this name. The managers do not stop such containers.
+    /// Fails if a standalone container uses the local volume of this name. The managers do not stop
+    /// such containers.
     pub fn check_no_standalone_users(&self) -> Result<(), JobError> {
         let users = self.context.engine.running_containers_using(self.name());
         match users.iter().find(|user| user.owner() != Owner::Task) {
@@ -217,7 +220,8 @@ impl Operation {
         }
     }
 
-    /// Fails if a running container or a plugin would prevent the new copy from replacing the local volume of this name.
+    /// Fails if a running container or a plugin would prevent the new copy from replacing the local
+    /// volume of this name.
     pub async fn check_replaceable(&self) -> Result<(), JobError> {
         let local = self.context.engine.volumes().get(self.name()).await.ok();
         if let Some(volume) = local.as_ref().filter(|volume| volume.is_plugin()) {
@@ -242,7 +246,8 @@ impl Operation {
         }
     }
 
-    /// Waits, for a limited time, until the tasks that use the local volume and are assigned to stop have exited.
+    /// Waits, for a limited time, until the tasks that use the local volume and are assigned to
+    /// stop have exited.
     async fn wait_for_stopping_tasks(&self) {
         let users = stopping_containers(&self.context, self.name());
         let start = Instant::now();
@@ -302,14 +307,15 @@ impl Operation {
 /// Progress callback for a job whose progress is not reported.
 pub fn ignore_progress(_done_bytes: u64, _total_bytes: u64) {}
 
-/// Returns the time within which the containers must exit after their tasks were instructed to stop.
+/// Returns the time within which the containers must exit after their tasks were instructed to
+/// stop.
 fn stop_timeout(users: &[ContainerState]) -> Duration {
     let grace = users.iter().filter_map(|user| user.spec().stop_grace).max();
     STOP_TIMEOUT.saturating_add(grace.unwrap_or(DEFAULT_STOP_GRACE_PERIOD))
 }
 
-/// Returns the free space that a job must leave on the filesystem of `dir`, so that the disk pressure stays below the level
-/// at which the node rejects images and logs.
+/// Returns the free space that a job must leave on the filesystem of `dir`, so that the disk
+/// pressure stays below the level at which the node rejects images and logs.
 pub async fn min_free_bytes(dir: &Path) -> Result<u64, JobError> {
     let dir = dir.to_owned();
     let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;

@@ -17,7 +17,8 @@ use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
 use swarm_rpc::CopyState;
 
-/// The only generation that adopts existing data. A later generation is new only if the volume was abandoned.
+/// The only generation that adopts existing data. A later generation is new only if the volume was
+/// abandoned.
 const FIRST_GENERATION: u64 = 1;
 
 /// A change to a copy.
@@ -33,7 +34,8 @@ pub enum Action {
         name: String,
         id: CopyId,
     },
-    /// Stamps an ordinary volume, or creates an empty one. `previous` is its stamp, which the managers do not know.
+    /// Stamps an ordinary volume, or creates an empty one. `previous` is its stamp, which the
+    /// managers do not know.
     Adopt {
         name: String,
         id: CopyId,
@@ -88,7 +90,8 @@ fn volume_id_of(copy: &CopyId) -> &Id<Volume> {
     Id::new(&copy.volume_id)
 }
 
-/// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the volume is removed.
+/// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the
+/// volume is removed.
 fn local_name(volume: &Volume) -> &str {
     volume.annotations.as_ref().map_or("", |annotations| &annotations.name)
 }

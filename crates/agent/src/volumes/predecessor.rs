@@ -1,5 +1,5 @@
-//! Delays a task until the stopping tasks of its service have released its volumes. The managers do not order such tasks
-//! after a node was down, or after a service was removed and created again.
+//! Delays a task until the stopping tasks of its service have released its volumes. The managers do
+//! not order such tasks after a node was down, or after a service was removed and created again.
 
 use swarm_api::Task;
 use swarm_engine::{ContainerState, WaitCondition};
@@ -23,8 +23,8 @@ pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String
     }
 }
 
-/// Returns the running containers of the task's service that mount the volume and should no longer run. Services are
-/// compared by name, because a service that is created again has a new ID.
+/// Returns the running containers of the task's service that mount the volume and should no longer
+/// run. Services are compared by name, because a service that is created again has a new ID.
 fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<ContainerState> {
     let prefix = format!("{}.", task.service_name());
     let mut users = stopping_containers(context, volume);
@@ -32,7 +32,8 @@ fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<Container
     users
 }
 
-/// Returns the running task containers of any service that mount the volume and should no longer run.
+/// Returns the running task containers of any service that mount the volume and should no longer
+/// run.
 pub fn stopping_containers(context: &Context, volume: &str) -> Vec<ContainerState> {
     let Some(assignments) = context.live_assignments() else { return Vec::new() };
     let mut users = context.engine.running_containers_using(volume);

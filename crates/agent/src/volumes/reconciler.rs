@@ -1,4 +1,5 @@
-//! Applies the plan whenever the volume assignments or the copies change, and runs the operations of this node.
+//! Applies the plan whenever the volume assignments or the copies change, and runs the operations
+//! of this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +94,8 @@ impl Reconciler {
                             None
                         });
                     }
-                    // Propagate the panic to stop the daemon, because the operation is in an unknown state.
+                    // Propagate the panic to stop the daemon, because the operation is in an
+                    // unknown state.
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                     Ok(None) | Err(_) => {}
                 },
@@ -240,8 +242,8 @@ async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Stages an empty copy and activates it like the result of a move. Fails if a plugin has a volume of this name, because
-/// such a volume cannot be renamed.
+/// Stages an empty copy and activates it like the result of a move. Fails if a plugin has a volume
+/// of this name, because such a volume cannot be renamed.
 async fn create_empty_copy(
     context: &Context,
     name: &str,

@@ -1,5 +1,5 @@
-//! Reports to the managers. The components publish their current state, and each session receives the difference from the
-//! state that it has acknowledged.
+//! Reports to the managers. The components publish their current state, and each session receives
+//! the difference from the state that it has acknowledged.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +17,8 @@ use tonic::Status;
 
 use crate::session_state::{Connection, SessionState, next_connection};
 
-/// Minimum interval between reports that change no stage or copy state. Each report is a Raft write.
+/// Minimum interval between reports that change no stage or copy state. Each report is a Raft
+/// write.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Retry policy for failed reports.
@@ -73,7 +74,8 @@ impl State {
         request
     }
 
-    /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be waiting for it.
+    /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be
+    /// waiting for it.
     fn is_urgent(&self, sent: &Self) -> bool {
         self.operations.iter().any(|(key, progress)| progress.stage() != sent.stage(key))
             || self.copies.iter().any(|(id, state)| sent.copies.get(id) != Some(state))

@@ -1,4 +1,5 @@
-//! Restores of a backup: into a new generation of the volume, or into a temporary directory to verify it.
+//! Restores of a backup: into a new generation of the volume, or into a temporary directory to
+//! verify it.
 
 use std::path::PathBuf;
 

@@ -24,7 +24,8 @@ use super::repository::{to_backup, to_job_repository};
 use super::source::{self, Chunks};
 use crate::session_state::SessionState;
 
-/// Timeout for the first message of a transfer and for the assignment, which the destination may have received earlier.
+/// Timeout for the first message of a transfer and for the assignment, which the destination may
+/// have received earlier.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of processes that list backups concurrently.
 const MAX_LISTINGS: usize = 4;
@@ -35,7 +36,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct VolumeDataService {
     context: Arc<Context>,
     session: watch::Receiver<SessionState>,
-    /// Cancels the outgoing transfer of each volume, by volume ID, so that a destination cannot start more than one.
+    /// Cancels the outgoing transfer of each volume, by volume ID, so that a destination cannot
+    /// start more than one.
     transfers: Mutex<HashMap<IdBuf<Volume>, CancellationToken>>,
     listings: Semaphore,
 }
@@ -46,7 +48,8 @@ impl VolumeDataService {
         Self { context, session, transfers: Mutex::default(), listings }
     }
 
-    /// Waits for an assignment in which `caller` is the destination of the requested move from this node.
+    /// Waits for an assignment in which `caller` is the destination of the requested move from this
+    /// node.
     async fn find_move(
         &self,
         caller: &Id<Node>,
@@ -144,7 +147,8 @@ fn calling_node<T>(request: &Request<T>) -> Result<IdBuf<Node>, Status> {
     }
 }
 
-/// Converts the error of a listing. It is never `Unavailable`, which would make clients try another manager.
+/// Converts the error of a listing. It is never `Unavailable`, which would make clients try another
+/// manager.
 fn list_status(error: JobError) -> Status {
     let message = sanitize::error_message(&error);
     match error.kind {

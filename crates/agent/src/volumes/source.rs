@@ -1,5 +1,5 @@
-//! The source of a move. It sends the current copy, and the final changes once the copy is fenced. Failures are returned to
-//! the destination, which reports them.
+//! The source of a move. It sends the current copy, and the final changes once the copy is fenced.
+//! Failures are returned to the destination, which reports them.
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
@@ -17,7 +17,8 @@ use super::relay;
 /// The data of a move, followed by the error of the source if there is one.
 pub type Chunks = BoxStream<'static, Result<VolumeChunk, Status>>;
 
-/// Starts sending. The transfer ends when the stream is dropped, the operation ends or `superseded` is canceled.
+/// Starts sending. The transfer ends when the stream is dropped, the operation ends or `superseded`
+/// is canceled.
 pub async fn send(
     operation: Operation,
     incoming: Streaming<VolumeChunk>,

@@ -1,5 +1,5 @@
-//! Lists the backups in a repository. A node reads it, because the backup libraries run only in the confined volume process
-//! and a directory target may exist only on that node.
+//! Lists the backups in a repository. A node reads it, because the backup libraries run only in the
+//! confined volume process and a directory target may exist only on that node.
 
 use std::sync::Arc;
 
@@ -68,7 +68,8 @@ pub(crate) async fn read(
         Err("the node is not ready".into())
     };
 
-    // Clients retry `Unavailable`, which would only delay the error for a wrong password or an unreachable target.
+    // Clients retry `Unavailable`, which would only delay the error for a wrong password or an
+    // unreachable target.
     let backups = result.map_err(|cause| {
         ApiError::Conflict(format!(
             "failed to list the backups of volume {name} in target {target} on node {}: {}",

@@ -1,4 +1,5 @@
-//! Restores. The backup is selected before anything is written, so a wrong password or an unreachable target changes nothing.
+//! Restores. The backup is selected before anything is written, so a wrong password or an
+//! unreachable target changes nothing.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use swarm_rpc::prelude::*;
 use crate::BackupReader;
 use crate::{repository, volume_backup};
 
-/// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
+/// Number of volumes that no service uses at which an operator's restores can no longer create
+/// volumes. No quota counts them.
 const MAX_UNUSED_VOLUMES: usize = 16;
 
 /// Starts to restore a backup into its volume, or into the volume `request.to`.

@@ -1,5 +1,5 @@
-//! Starts the scheduled backups and verifications of volumes. Runs on the leader; the due times are replicated with the volumes,
-//! so a new leader continues the schedules.
+//! Starts the scheduled backups and verifications of volumes. Runs on the leader; the due times are
+//! replicated with the volumes, so a new leader continues the schedules.
 
 mod plan;
 #[cfg(test)]
@@ -47,7 +47,8 @@ impl Controller for BackupScheduler {
     }
 }
 
-/// Commits the changes that are due. Returns the time until the next check, or `None` if only a change requires one.
+/// Commits the changes that are due. Returns the time until the next check, or `None` if only a
+/// change requires one.
 async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreError> {
     let now = clock.now();
     let plan = plan::compute(&store.view(), now, &mut id::random_id);
@@ -67,7 +68,8 @@ async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreEr
     Ok(Some(delay.max(MIN_INTERVAL)))
 }
 
-/// Returns whether a change can affect a schedule or allow a waiting operation to start. Progress reports cannot.
+/// Returns whether a change can affect a schedule or allow a waiting operation to start. Progress
+/// reports cannot.
 fn affects_schedules(change: &Change) -> bool {
     if let Some(volume) = change.object::<Volume>() {
         change.old::<Volume>().is_none_or(|old| {

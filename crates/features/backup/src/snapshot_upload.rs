@@ -1,4 +1,5 @@
-//! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of the leader.
+//! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of
+//! the leader.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,7 +74,8 @@ impl SnapshotUploader {
         Self { replica, clock, client, snapshot_dir, upload_lock: Mutex::default() }
     }
 
-    /// Uploads the current state to a target, deletes old snapshots there, and records the result in the target's status.
+    /// Uploads the current state to a target, deletes old snapshots there, and records the result
+    /// in the target's status.
     pub async fn upload(&self, target: &str) -> Result<Backup, ApiError> {
         let _guard = self.upload_lock.lock().await;
         self.replica.read_barrier().await?;
@@ -210,7 +212,8 @@ pub(crate) fn snapshot_targets(view: &View) -> impl Iterator<Item = &BackupTarge
     targets.filter(|target| target.cluster_snapshots)
 }
 
-/// Returns whether a target has no snapshot, or one that is older than this manager's latest automatic snapshot.
+/// Returns whether a target has no snapshot, or one that is older than this manager's latest
+/// automatic snapshot.
 fn is_due(target: &BackupTarget, latest: Option<&SnapshotFile>) -> bool {
     let Some(uploaded) = &target.last_snapshot else { return true };
     let saved_at = latest.and_then(|file| file.saved_at.as_ref()).map(UnixTime::from);

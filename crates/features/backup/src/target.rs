@@ -1,4 +1,5 @@
-//! Backup target handlers. The credentials are stored with the cluster keys, which responses never include.
+//! Backup target handlers. The credentials are stored with the cluster keys, which responses never
+//! include.
 
 mod validate;
 
@@ -13,7 +14,8 @@ use swarm_rpc::prelude::*;
 use swarm_spec::backup;
 use swarm_spec::volume::{claim, policy};
 
-/// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
+/// Maximum number of targets. They are part of the cluster object, which is rewritten on every
+/// change.
 const MAX_TARGETS: usize = 32;
 
 /// Creates a target, or replaces it if `request.update` is set.
@@ -160,7 +162,8 @@ pub(crate) async fn get_repository(
     Ok(GetBackupRepositoryResponse { repository: Some(repository) })
 }
 
-/// Returns the path of a volume's repository. Fails for an invalid name, which could lead to another repository.
+/// Returns the path of a volume's repository. Fails for an invalid name, which could lead to
+/// another repository.
 pub(crate) fn volume_path(volume: &str) -> Result<String, ApiError> {
     name::validate_volume(volume).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
     Ok(backup::volume_repository(volume))

@@ -41,8 +41,9 @@ impl<'v> DeclaredPolicy<'v> {
         None
     }
 
-    /// Returns the pre-backup command. It can run in a container of any of the volume's `users` or remaining tasks, so this
-    /// fails if the author of the policy may not be allowed to run commands in one of them.
+    /// Returns the pre-backup command. It can run in a container of any of the volume's `users` or
+    /// remaining tasks, so this fails if the author of the policy may not be allowed to run
+    /// commands in one of them.
     pub fn command(
         &self,
         view: &View,
@@ -153,7 +154,8 @@ pub async fn verify(
     operation::respond(context, &id, &request.volume)
 }
 
-/// Returns the target for the volume `name`: `requested`, that of its policy, that of its last backup, or the only one.
+/// Returns the target for the volume `name`: `requested`, that of its policy, that of its last
+/// backup, or the only one.
 pub(crate) fn select_target(view: &View, name: &str, requested: &str) -> Result<String, ApiError> {
     let named = match requested {
         "" => DeclaredPolicy::find(view, &VolumeUsers::new(view).of(name), name)

@@ -1,5 +1,6 @@
-//! Authorization of follow specs. A repository never gets more rights than the client that selected it. A request replaces
-//! the whole spec, so an operator cannot inherit the grants or secrets of an admin's spec.
+//! Authorization of follow specs. A repository never gets more rights than the client that selected
+//! it. A request replaces the whole spec, so an operator cannot inherit the grants or secrets of an
+//! admin's spec.
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;

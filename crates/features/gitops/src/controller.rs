@@ -25,8 +25,8 @@ pub struct SyncController {
 impl Controller for SyncController {
     type Input = Trigger;
     const NAME: &'static str = "gitops";
-    // The syncer has lower limits for fetches and builds. Stacks that wait for a build must not keep
-    // the others from polling.
+    // The syncer has lower limits for fetches and builds. Stacks that wait for a build must not
+    // keep the others from polling.
     const CONCURRENCY: usize = 1024;
     const TIMEOUT: Duration = Duration::from_secs(12 * 3600);
     const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);

@@ -1,7 +1,8 @@
 //! Keeps stacks in sync with Git repositories. See `docs/design/stacks.md`.
 //!
-//! The leader runs a [`SyncController`]. It reads the followed stacks and their credentials from the store, but writes only
-//! through the API, as an operator of one stack. `swarm-stack-source` processes the repository in a confined process.
+//! The leader runs a [`SyncController`]. It reads the followed stacks and their credentials from
+//! the store, but writes only through the API, as an operator of one stack. `swarm-stack-source`
+//! processes the repository in a confined process.
 //!
 //! ```text
 //! webhook ─SyncStack─▶ store ─▶ controller ─▶ sync ─ApplyStack, ReportStackSync─▶ store

@@ -13,7 +13,8 @@ pub enum Step {
     Nothing,
 }
 
-/// Returns the step for `commit`. Commits are compared for equality only, so a force push is like any other push.
+/// Returns the step for `commit`. Commits are compared for equality only, so a force push is like
+/// any other push.
 pub fn next_step(follow: &StackFollow, commit: &str) -> Step {
     if follow.redeploy {
         return Step::Deploy;

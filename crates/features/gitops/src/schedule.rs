@@ -6,7 +6,8 @@ use std::time::Duration;
 const RETRY_LIMITS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
 /// Period over which a new leader spreads the first polls.
 const STARTUP_SPREAD: Duration = Duration::from_secs(30);
-/// Fraction by which a delay is randomly shortened, so that stacks do not poll a server simultaneously.
+/// Fraction by which a delay is randomly shortened, so that stacks do not poll a server
+/// simultaneously.
 const JITTER: f64 = 0.2;
 
 /// Returns the delay before a new leader polls a stack that has no unfinished sync.

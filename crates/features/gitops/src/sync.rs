@@ -25,7 +25,8 @@ use crate::target::Target;
 
 /// Maximum number of stacks that build images concurrently. The helper limits polls and fetches.
 const MAX_BUILDS: usize = 2;
-/// Timeout for the builds of one commit, so that a repository cannot occupy a build slot indefinitely.
+/// Timeout for the builds of one commit, so that a repository cannot occupy a build slot
+/// indefinitely.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Reason that a sync did not apply its commit.
@@ -62,7 +63,8 @@ impl Failure {
     }
 }
 
-/// Returns whether an image was rejected only because its registry or the scanner did not supply a result.
+/// Returns whether an image was rejected only because its registry or the scanner did not supply a
+/// result.
 fn lacks_evidence(status: &tonic::Status) -> bool {
     let reasons = [ViolationReason::Unresolved, ViolationReason::NotScanned];
     ErrorReason::from_status(status) == ErrorReason::ImageUntrusted
@@ -202,7 +204,8 @@ impl Run<'_> {
         let (mut stack, checkout) = source.load(repository, commit, &options).await?;
 
         if !spec.grants.is_empty() {
-            // An operator can forge the label that skips a build, and would get the grants for an image of its choice.
+            // An operator can forge the label that skips a build, and would get the grants for an
+            // image of its choice.
             for build in &mut stack.builds {
                 build.input_digest = None;
             }

@@ -31,7 +31,8 @@ impl Target {
         })
     }
 
-    /// Returns whether a user has made a sync of this target obsolete, so that the managers would reject its result.
+    /// Returns whether a user has made a sync of this target obsolete, so that the managers would
+    /// reject its result.
     pub fn is_superseded(&self, view: &View) -> bool {
         let current = view.by_name::<Stack>(&self.name).and_then(active_follow);
         current.is_none_or(|current| current.redeploy && current.sync_id != self.follow.sync_id)

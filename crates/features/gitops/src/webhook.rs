@@ -1,5 +1,6 @@
-//! The webhook that requests a poll. Each manager authenticates requests with its own replica, and only valid requests reach the
-//! leader. The payload is never parsed, so a request cannot select what is deployed.
+//! The webhook that requests a poll. Each manager authenticates requests with its own replica, and
+//! only valid requests reach the leader. The payload is never parsed, so a request cannot select
+//! what is deployed.
 
 mod coalescer;
 mod failures;
@@ -74,7 +75,8 @@ impl Webhooks {
         }))
     }
 
-    /// Returns the routes for a connection. `source` is the address that failed requests count against.
+    /// Returns the routes for a connection. `source` is the address that failed requests count
+    /// against.
     pub fn routes(&self, source: IpAddr) -> Router {
         let path = format!("{WEBHOOK_PATH}{{stack}}");
         Router::new().route(&path, post(receive)).with_state((self.clone(), source))
@@ -147,7 +149,8 @@ fn find_receiver(view: &View, name: &str) -> Option<Receiver> {
     }
     let secret = view.by_name::<Secret>(secret_name)?;
 
-    // A secret that was created with `echo` ends with a newline, which the Git server's copy does not have.
+    // A secret that was created with `echo` ends with a newline, which the Git server's copy does
+    // not have.
     let secret = secret.spec.as_ref()?.data.trim_ascii().to_vec();
     if secret.is_empty() {
         return None;

@@ -1,4 +1,5 @@
-//! Handlers for the cluster's ACME account. They contact the ACME server, so that invalid settings are never stored.
+//! Handlers for the cluster's ACME account. They contact the ACME server, so that invalid settings
+//! are never stored.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use swarm_rpc::prelude::*;
 
 /// Maximum size of the account settings in bytes.
 const MAX_ACCOUNT_BYTES: usize = 32 << 10;
-/// Maximum number of certificates whose backoff a change of the settings resets. It bounds the size of the transaction.
+/// Maximum number of certificates whose backoff a change of the settings resets. It bounds the size
+/// of the transaction.
 const MAX_RETRIED: usize = 100;
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -83,9 +85,10 @@ pub(crate) async fn disable(
     commit.await.map(|_| DisableAcmeResponse {})
 }
 
-/// Changes the certificate settings of the cluster, and retries the failed orders, which the change may have corrected. If it
-/// affects only one `domain`, other hosts are not retried, because each failed validation counts against a rate limit. A rate
-/// limit applies until the cluster uses another server.
+/// Changes the certificate settings of the cluster, and retries the failed orders, which the change
+/// may have corrected. If it affects only one `domain`, other hosts are not retried, because each
+/// failed validation counts against a rate limit. A rate limit applies until the cluster uses
+/// another server.
 pub(crate) fn update_settings(
     tx: &mut Transaction,
     domain: Option<&str>,

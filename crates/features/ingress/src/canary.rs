@@ -1,5 +1,5 @@
-//! The leader's analysis of canary releases. It measures the current step of each release, and stores a verdict
-//! when the step ends. `reconcile` runs the tasks and acts on the verdicts.
+//! The leader's analysis of canary releases. It measures the current step of each release, and
+//! stores a verdict when the step ends. `reconcile` runs the tasks and acts on the verdicts.
 //!
 //! Measurements are held only in memory, so a new leader starts the current step again.
 
@@ -139,7 +139,8 @@ impl CanaryAnalyzer {
         Self { store, clock, traffic, statuses, measurements: Mutex::default() }
     }
 
-    /// Compares the versions and publishes the status. Returns the verdict and its reason if the step has ended.
+    /// Compares the versions and publishes the status. Returns the verdict and its reason if the
+    /// step has ended.
     fn measure(&self, service: &Service) -> Option<(StepId, CanaryVerdict, String)> {
         let state = service.canary.as_ref()?;
         let config = service.canary_config()?;

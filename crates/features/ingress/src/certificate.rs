@@ -1,7 +1,8 @@
-//! Certificates of routes. Runs on the leader, and keeps all state in the store, so that the next leader continues its work.
+//! Certificates of routes. Runs on the leader, and keeps all state in the store, so that the next
+//! leader continues its work.
 //!
-//! `inventory` maintains one object per host and fills it from a secret or the cluster's CA. `acme` replaces that certificate
-//! for the hosts that select ACME. See `docs/design/http-ingress.md`.
+//! `inventory` maintains one object per host and fills it from a secret or the cluster's CA. `acme`
+//! replaces that certificate for the hosts that select ACME. See `docs/design/http-ingress.md`.
 
 mod acme;
 mod admission;

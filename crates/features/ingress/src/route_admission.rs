@@ -1,5 +1,6 @@
-//! Admission of HTTP routes. It inspects the writes of a transaction, so it applies to every RPC, and to the final state: a
-//! deployment can move a route from one service to another. See `docs/design/http-ingress.md`.
+//! Admission of HTTP routes. It inspects the writes of a transaction, so it applies to every RPC,
+//! and to the final state: a deployment can move a route from one service to another. See
+//! `docs/design/http-ingress.md`.
 
 mod ports;
 mod references;
@@ -17,7 +18,8 @@ use swarm_spec::route::RouteIndex;
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;
 
-/// Updates the state that is derived from routes, and rejects the transaction if a route cannot be served.
+/// Updates the state that is derived from routes, and rejects the transaction if a route cannot be
+/// served.
 pub fn admit(
     client: Option<&ApiClient>,
     tx: &mut Transaction,

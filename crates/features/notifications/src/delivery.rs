@@ -1,4 +1,5 @@
-//! Delivers the queue of each target in order, with exponential backoff. A failing target does not delay the others.
+//! Delivers the queue of each target in order, with exponential backoff. A failing target does not
+//! delay the others.
 
 use std::sync::Arc;
 use std::time::Duration;

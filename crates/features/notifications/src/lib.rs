@@ -1,5 +1,6 @@
-//! Notifications. The leader derives events from the list of problems, queues the new ones in each target and delivers
-//! them in order. Queues are replicated, so delivery is at least once across leader changes. See `docs/design/observability.md`.
+//! Notifications. The leader derives events from the list of problems, queues the new ones in each
+//! target and delivers them in order. Queues are replicated, so delivery is at least once across
+//! leader changes. See `docs/design/observability.md`.
 #![forbid(unsafe_code)]
 
 mod delivery;

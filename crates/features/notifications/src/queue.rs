@@ -81,7 +81,8 @@ async fn store_events(
     write.await
 }
 
-/// Returns the target with the new events queued, or `None` if it is up to date. A full queue drops its oldest entries.
+/// Returns the target with the new events queued, or `None` if it is up to date. A full queue drops
+/// its oldest entries.
 fn enqueue(
     target: &NotificationTarget,
     events: &Events,

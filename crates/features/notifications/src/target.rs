@@ -136,7 +136,8 @@ pub(crate) async fn test(
     Err(ApiError::Conflict(format!("failed to notify {}: {error}", request.target)))
 }
 
-/// Waits until notification `id` leaves its queue. Returns the error of the attempt, or `None` if it was not observed.
+/// Waits until notification `id` leaves its queue. Returns the error of the attempt, or `None` if
+/// it was not observed.
 async fn wait_for_attempt(commits: &mut Subscription, id: &str) -> Option<String> {
     loop {
         let commit = commits.next().await.ok()?;

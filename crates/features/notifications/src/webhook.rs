@@ -14,7 +14,8 @@ use crate::{SendError, WebhookSender};
 
 /// Maximum duration of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Statuses that are caused by the content of a notification. Any other failure may end, so it is retried.
+/// Statuses that are caused by the content of a notification. Any other failure may end, so it is
+/// retried.
 const PERMANENT_STATUSES: [StatusCode; 3] =
     [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
@@ -47,7 +48,8 @@ enum Body<'a> {
     },
 }
 
-/// The kinds of mentions that Discord acts on. Task errors can contain any text, so none are allowed.
+/// The kinds of mentions that Discord acts on. Task errors can contain any text, so none are
+/// allowed.
 #[derive(Serialize)]
 struct AllowedMentions {
     parse: [&'static str; 0],

@@ -1,5 +1,6 @@
-//! Automatic image updates. The leader polls the registry of each service that has a policy, and updates the service as
-//! `service update --image` would, so its update and rollback settings apply. A check that finds nothing writes nothing.
+//! Automatic image updates. The leader polls the registry of each service that has a policy, and
+//! updates the service as `service update --image` would, so its update and rollback settings
+//! apply. A check that finds nothing writes nothing.
 
 pub(crate) mod problems;
 
@@ -39,7 +40,8 @@ pub trait ImageRegistry: Send + Sync {
         image: &'a ImageQuery,
     ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>>;
 
-    /// Returns the digest to which the image's tag points, without pulling the manifest if possible.
+    /// Returns the digest to which the image's tag points, without pulling the manifest if
+    /// possible.
     fn digest<'a>(
         &'a self,
         image: &'a ImageQuery,
@@ -241,7 +243,8 @@ impl ImageUpdater {
         });
     }
 
-    /// Stores the error of a check, which is empty after a success, and the image that the trust policy rejected.
+    /// Stores the error of a check, which is empty after a success, and the image that the trust
+    /// policy rejected.
     async fn store_error(
         &self,
         id: &Id<Service>,

@@ -1,5 +1,5 @@
-//! Images in the cluster registry: listing, removal and garbage collection. The leader determines which images are in use,
-//! and the node that runs the registry changes its files.
+//! Images in the cluster registry: listing, removal and garbage collection. The leader determines
+//! which images are in use, and the node that runs the registry changes its files.
 
 pub(crate) mod collection;
 pub mod retention;

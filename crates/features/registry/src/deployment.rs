@@ -1,5 +1,6 @@
-//! The cluster registry. Every node receives its hostnames and certificate in its session; only managers receive the
-//! credentials. The registry and each cache are an [`Instance`], which the [`controller`] keeps up to date.
+//! The cluster registry. Every node receives its hostnames and certificate in its session; only
+//! managers receive the credentials. The registry and each cache are an [`Instance`], which the
+//! [`controller`] keeps up to date.
 
 pub(crate) mod cache;
 pub(crate) mod controller;

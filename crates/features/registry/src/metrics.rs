@@ -36,7 +36,8 @@ fn certificate_expiry(seconds: Option<i64>) -> Metric {
         .with_optional_value(seconds.map(|seconds| seconds as f64))
 }
 
-/// Returns the metrics for the `last` garbage collection. They have no samples before the first one.
+/// Returns the metrics for the `last` garbage collection. They have no samples before the first
+/// one.
 fn garbage_collection(last: Option<&RegistryCollection>) -> Vec<Metric> {
     vec![
         Metric::gauge(

@@ -1,4 +1,5 @@
-//! The `RegistryStorage` gRPC service, through which the leader lists and changes the files of the cluster registry's task.
+//! The `RegistryStorage` gRPC service, through which the leader lists and changes the files of the
+//! cluster registry's task.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

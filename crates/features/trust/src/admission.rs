@@ -1,7 +1,8 @@
 //! Admission of the images of services according to the trust policy.
 //!
-//! A transaction must not wait for a registry. It therefore names the evidence that it lacks and aborts; the leader collects
-//! the evidence and runs the transaction again, against the policy at that time (see [`Review`] and `docs/design/image-trust.md`).
+//! A transaction must not wait for a registry. It therefore names the evidence that it lacks and
+//! aborts; the leader collects the evidence and runs the transaction again, against the policy at
+//! that time (see [`Review`] and `docs/design/image-trust.md`).
 
 mod collection;
 mod pending;
@@ -31,7 +32,8 @@ const MAX_PROBLEM_LEN: usize = 300;
 
 /// Verification of image signatures in registries.
 pub trait ImageVerifier: Send + Sync {
-    /// Resolves the image in its registry and returns its valid signers. Failures are reported in the evidence.
+    /// Resolves the image in its registry and returns its valid signers. Failures are reported in
+    /// the evidence.
     fn verify<'a>(
         &'a self,
         image: &'a ImageQuery,
@@ -56,7 +58,8 @@ pub(crate) trait ScanVerdicts: Send + Sync {
 /// Numbers of violations, keyed by the mode of the rule and the reason.
 pub type ViolationCounts = BTreeMap<(TrustMode, &'static str), u64>;
 
-/// Collects evidence about images. Without a source, the rules that depend on it reject every image. Clones share their state.
+/// Collects evidence about images. Without a source, the rules that depend on it reject every
+/// image. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct Admission {
     pub verifier: Option<Arc<dyn ImageVerifier>>,
@@ -74,8 +77,9 @@ impl Admission {
         Self { verifier, scans, ..Self::default() }
     }
 
-    /// Collects the evidence that the image's rule requires. The registry is not contacted if `known`, the earlier evidence
-    /// for the same reference, has an accepted signature. A scan result is never reused, because the database changes.
+    /// Collects the evidence that the image's rule requires. The registry is not contacted if
+    /// `known`, the earlier evidence for the same reference, has an accepted signature. A scan
+    /// result is never reused, because the database changes.
     pub async fn collect(
         &self,
         evaluator: &Evaluator<'_>,
@@ -119,7 +123,8 @@ impl Admission {
         evidence
     }
 
-    /// Returns the violations of a service according to the latest scans, which may be newer than its stored evidence.
+    /// Returns the violations of a service according to the latest scans, which may be newer than
+    /// its stored evidence.
     pub fn current_violations(&self, policy: &Evaluator<'_>, service: &Service) -> Vec<Violation> {
         let Some(container) = service.spec.as_ref().and_then(|spec| spec.container()) else {
             return Vec::new();

@@ -283,8 +283,9 @@ fn timed_out(member: &Member) -> Status {
     Status::deadline_exceeded(format!("manager {} timed out", member.node_id))
 }
 
-/// Returns whether files may be deleted. Until an election, a restarted manager may lack the last committed entries, and
-/// would delete the only copy of a database that they activate. A follower can copy it from the leader again.
+/// Returns whether files may be deleted. Until an election, a restarted manager may lack the last
+/// committed entries, and would delete the only copy of a database that they activate. A follower
+/// can copy it from the leader again.
 fn has_current_state(state: &Leadership, node_id: &Id<Node>) -> bool {
     state.is_leader || state.leader.as_ref().is_some_and(|leader| leader.node_id != node_id)
 }

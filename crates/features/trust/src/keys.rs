@@ -1,5 +1,5 @@
-//! Handlers for the keys that sign and verify images. Public keys are part of the trust policy. Private keys are stored
-//! with the cluster's other keys, and no RPC returns them.
+//! Handlers for the keys that sign and verify images. Public keys are part of the trust policy.
+//! Private keys are stored with the cluster's other keys, and no RPC returns them.
 
 use std::sync::Arc;
 
@@ -37,7 +37,8 @@ pub async fn create(
         })
         .await?;
 
-    // A rule may already name the key. A node that does not confirm receives it with its next session.
+    // A rule may already name the key. A node that does not confirm receives it with its next
+    // session.
     if context.store.view().cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some()) {
         crate::policy::nodes::await_policy(context).await;
     }

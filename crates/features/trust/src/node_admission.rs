@@ -1,5 +1,5 @@
-//! Enforcement of the trust policy for the images that the managers do not admit: those of standalone containers, builds
-//! and plugins. See `docs/design/image-trust.md`.
+//! Enforcement of the trust policy for the images that the managers do not admit: those of
+//! standalone containers, builds and plugins. See `docs/design/image-trust.md`.
 
 mod cache;
 mod decision;
@@ -38,7 +38,8 @@ struct NodeAdmission {
     session: watch::Receiver<SessionState>,
 }
 
-/// Installs the policy in the image store, and keeps it on disk until the daemon stops. Must precede serving any API.
+/// Installs the policy in the image store, and keeps it on disk until the daemon stops. Must
+/// precede serving any API.
 pub async fn enforce(
     images: &ImageStore,
     state_dir: &Path,

@@ -1,4 +1,5 @@
-//! The interface to the image scanners, which `engine_scanner` implements with the container engine.
+//! The interface to the image scanners, which `engine_scanner` implements with the container
+//! engine.
 //!
 //! `Cluster.scanner` holds the configuration and identifies the database.
 
@@ -25,17 +26,20 @@ pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 /// The error of an implementation of [`Scanner`]. Its message is shown to the user.
 pub type ScannerError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their container when dropped.
+/// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their
+/// container when dropped.
 pub trait Scanner: Send + Sync {
-    /// Returns the SBOM of an image, in a format that only [`Self::match_sbom`] reads. If this node does not have the image, it
-    /// is fetched from its registry or another node. For an index, the image for this node's platform is used.
+    /// Returns the SBOM of an image, in a format that only [`Self::match_sbom`] reads. If this node
+    /// does not have the image, it is fetched from its registry or another node. For an index, the
+    /// image for this node's platform is used.
     fn create_sbom<'a>(
         &'a self,
         config: &'a ScannerConfig,
         image: &'a ImageQuery,
     ) -> BoxFuture<'a, Result<Vec<u8>, ScannerError>>;
 
-    /// Lists the vulnerabilities of the packages in an SBOM. Fails without a database, but not with an outdated one.
+    /// Lists the vulnerabilities of the packages in an SBOM. Fails without a database, but not with
+    /// an outdated one.
     fn match_sbom<'a>(
         &'a self,
         config: &'a ScannerConfig,
@@ -83,7 +87,8 @@ pub trait ScannerHost: Scanner {
         file: &'a ScannerFile,
     ) -> BoxFuture<'a, Result<ScanDatabase, ScannerError>>;
 
-    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
+    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than
+    /// `current`.
     fn download_database<'a>(
         &'a self,
         url: &'a str,

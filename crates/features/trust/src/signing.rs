@@ -1,4 +1,5 @@
-//! The `Signatures` service, which signs and verifies images with this node's registry configuration. See `docs/design/image-trust.md`.
+//! The `Signatures` service, which signs and verifies images with this node's registry
+//! configuration. See `docs/design/image-trust.md`.
 
 mod cluster_keys;
 mod signers;
@@ -175,8 +176,8 @@ impl SignatureService {
     }
 }
 
-/// Verifies the node's copy of a signed image, if any. Containers are created without credentials, so they rely on this result
-/// if the registry is private.
+/// Verifies the node's copy of a signed image, if any. Containers are created without credentials,
+/// so they rely on this result if the registry is private.
 async fn refresh_evidence(images: &ImageStore, signed: &ImageRef, auth: Option<RegistryAuth>) {
     if auth.is_none() || !images.has_policy() {
         return;

@@ -1,7 +1,8 @@
-//! The audit log. Events are queued in memory and written to the store in batches, so no call waits for them. If a
-//! leader crashes, its most recent events may be lost.
+//! The audit log. Events are queued in memory and written to the store in batches, so no call waits
+//! for them. If a leader crashes, its most recent events may be lost.
 //!
-//! Events that workers report are untrusted, so separate limits apply to them in both the queue and the stored log.
+//! Events that workers report are untrusted, so separate limits apply to them in both the queue and
+//! the stored log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ pub use call::PendingEvent;
 
 /// Queue capacity. Further events are dropped and counted.
 const QUEUE_CAPACITY: usize = 4096;
-/// Queue length at which events for failed calls are dropped. Failed calls are cheap to generate and must not displace
-/// successful ones.
+/// Queue length at which events for failed calls are dropped. Failed calls are cheap to generate
+/// and must not displace successful ones.
 const FAILURE_QUEUE_LIMIT: usize = QUEUE_CAPACITY / 2;
 /// Queue length at which worker reports are rejected and must be retried.
 const WORKER_REPORT_QUEUE_LIMIT: usize = QUEUE_CAPACITY / 4;
@@ -61,9 +62,11 @@ impl Recorder {
         Self(Arc::new(Shared { node_id, ..Shared::default() }))
     }
 
-    /// Queues all events of a worker's report, or none. Returns `false` if the worker must retry later.
+    /// Queues all events of a worker's report, or none. Returns `false` if the worker must retry
+    /// later.
     ///
-    /// A worker has at most one batch in the queue, so it can neither fill the queue nor keep the store busy.
+    /// A worker has at most one batch in the queue, so it can neither fill the queue nor keep the
+    /// store busy.
     pub fn accept_report(&self, worker_id: &str, mut events: Vec<AuditEvent>) -> bool {
         for event in &mut events {
             sanitize(event);
@@ -91,8 +94,8 @@ impl Recorder {
         sanitize(&mut event);
         let mut queue = self.0.queue.lock();
 
-        // Merge repeated events, so that one user cannot displace other users' events. With a backlog, also merge
-        // nonadjacent repetitions.
+        // Merge repeated events, so that one user cannot displace other users' events. With a
+        // backlog, also merge nonadjacent repetitions.
         let lookback = if queue.events.len() < MAX_BATCH_SIZE { 1 } else { MAX_BATCH_SIZE };
         let limit = if is_failure(&event) { FAILURE_QUEUE_LIMIT } else { QUEUE_CAPACITY };
         let mut latest = queue.events.iter_mut().rev().take(lookback);

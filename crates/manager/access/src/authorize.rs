@@ -1,8 +1,10 @@
-//! RPC authorization. [`AuthService`] and the leader proxy authorize every request before it reaches a service, using
-//! the request path, the rule declared on the RPC and the latest local view. Services do not repeat this check.
+//! RPC authorization. [`AuthService`] and the leader proxy authorize every request before it
+//! reaches a service, using the request path, the rule declared on the RPC and the latest local
+//! view. Services do not repeat this check.
 //!
-//! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for forwarded requests,
-//! by the proxy. Object-level authorization for operators is handled in `control`.
+//! The caller is stored in the request extensions as [`swarm_ca::Caller`], by the TLS layer or, for
+//! forwarded requests, by the proxy. Object-level authorization for operators is handled in
+//! `control`.
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
@@ -45,7 +47,8 @@ impl Authorizer {
         authorize(&self.store.view(), &self.cluster_id, caller, required)
     }
 
-    /// Authorizes any kind of caller: an API client by its role, and all others with [`Self::authorize`].
+    /// Authorizes any kind of caller: an API client by its role, and all others with
+    /// [`Self::authorize`].
     fn authorize_call(
         &self,
         caller: &Caller,
@@ -60,7 +63,8 @@ impl Authorizer {
         }
     }
 
-    /// Authorizes a request. For an audited RPC, returns the pending audit event, which must be finished with the response.
+    /// Authorizes a request. For an audited RPC, returns the pending audit event, which must be
+    /// finished with the response.
     ///
     /// Denied client requests are recorded regardless of the RPC's effect.
     pub fn authorize_request(
@@ -94,7 +98,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns a description of the node's version if the node does not support all of this manager's features.
+    /// Returns a description of the node's version if the node does not support all of this
+    /// manager's features.
     pub fn older_release(&self, node_id: &Id<Node>) -> Option<String> {
         let view = self.store.view();
         view.get::<Node>(node_id)
@@ -116,8 +121,8 @@ fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 
-/// Returns the API client that sent an authorized request, or `None` if the caller is not a client and has no client
-/// restrictions.
+/// Returns the API client that sent an authorized request, or `None` if the caller is not a client
+/// and has no client restrictions.
 pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<ApiClient>, Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?)),
@@ -200,7 +205,8 @@ fn authorize_local(required: RequiredRole) -> Result<(), Status> {
     }
 }
 
-/// Denies nodes that are not in the store, because a certificate can outlive its node's removal record.
+/// Denies nodes that are not in the store, because a certificate can outlive its node's removal
+/// record.
 fn authorize_member(view: &View, node_id: &Id<Node>) -> Result<(), Status> {
     if view.get::<Node>(node_id).is_some() || view.cluster().is_none() {
         Ok(())
@@ -216,8 +222,8 @@ pub fn is_removed(view: &View, node_id: &Id<Node>) -> bool {
     view.cluster().is_some_and(|c| c.removed_nodes.iter().any(|r| r.node_id() == node_id))
 }
 
-/// Returns whether the node is stored as a manager; a demoted node may still hold a manager certificate. If the store is
-/// empty, the certificate is sufficient.
+/// Returns whether the node is stored as a manager; a demoted node may still hold a manager
+/// certificate. If the store is empty, the certificate is sufficient.
 fn is_manager(view: &View, node_id: &Id<Node>) -> bool {
     match view.get::<Node>(node_id) {
         Some(node) => node.role() == NodeRole::Manager,
@@ -225,8 +231,8 @@ fn is_manager(view: &View, node_id: &Id<Node>) -> bool {
     }
 }
 
-/// Returns whether the node is stored as a former manager. This is not the negation of [`is_manager`]: a node that is
-/// missing or stored as a worker may have been promoted since.
+/// Returns whether the node is stored as a former manager. This is not the negation of
+/// [`is_manager`]: a node that is missing or stored as a worker may have been promoted since.
 pub fn is_demoted(view: &View, node_id: &Id<Node>) -> bool {
     view.get::<Node>(node_id).is_some_and(|n| n.was_manager && n.role() == NodeRole::Worker)
 }

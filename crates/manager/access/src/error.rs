@@ -201,7 +201,8 @@ pub async fn call_peer<T>(
     }
 }
 
-/// Returns the innermost error message of a failed RPC, such as the OS error for a connection failure.
+/// Returns the innermost error message of a failed RPC, such as the OS error for a connection
+/// failure.
 pub fn status_cause(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         Some(error) => root_cause(error),

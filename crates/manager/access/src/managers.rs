@@ -58,8 +58,8 @@ impl Managers {
         }
     }
 
-    /// Adds a member or updates its address. If the node rejoins with a new Raft ID after losing its log, the old member
-    /// is removed first. Leader only.
+    /// Adds a member or updates its address. If the node rejoins with a new Raft ID after losing
+    /// its log, the old member is removed first. Leader only.
     pub async fn add_member(&self, member: Member) -> Result<(), StoreError> {
         let Self::Replicated(replica) = self else { return Ok(()) };
         let addition: BoxFuture<'_, _> = Box::pin(replica.add_member(member));

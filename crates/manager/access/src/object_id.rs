@@ -1,5 +1,5 @@
-//! Object IDs derived from the create request. A retried request maps to the same ID, even under a new leader, so it
-//! never creates a duplicate.
+//! Object IDs derived from the create request. A retried request maps to the same ID, even under a
+//! new leader, so it never creates a duplicate.
 
 use aws_lc_rs::digest;
 use swarm_api::id;

@@ -1,4 +1,5 @@
-//! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC returns a private key.
+//! The age keys that decrypt SOPS files: one series for the cluster and one for each stack. No RPC
+//! returns a private key.
 
 use swarm_access::error::ApiError;
 use swarm_api::{AgeKey, name};
@@ -67,7 +68,8 @@ async fn generate(context: &ControlContext, stack: &str) -> Result<AgeKey, ApiEr
     Ok(AgeKey { stack: stack.to_owned(), recipient: pair.recipient, private_key: pair.private_key })
 }
 
-/// Applies the request to `keys`. `new_key` is discarded if a concurrent request has created the first key.
+/// Applies the request to `keys`. `new_key` is discarded if a concurrent request has created the
+/// first key.
 fn edit(
     keys: &mut Vec<AgeKey>,
     request: &EnsureAgeKeyRequest,
@@ -100,7 +102,8 @@ fn keys_of<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a AgeKe
     keys.into_iter().flat_map(|keys| &keys.age_keys).filter(move |key| key.stack == stack)
 }
 
-/// Returns the keys that may decrypt the secrets of `stack`, which is empty for secrets outside of stacks.
+/// Returns the keys that may decrypt the secrets of `stack`, which is empty for secrets outside of
+/// stacks.
 pub fn private_keys(view: &View, stack: &str) -> Vec<String> {
     let mut keys = Vec::new();
     if !stack.is_empty() {

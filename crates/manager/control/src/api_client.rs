@@ -1,5 +1,5 @@
-//! API clients: remote users and applications. The cluster's client list is authoritative: every node immediately
-//! rejects a removed client, even if its certificate is still valid.
+//! API clients: remote users and applications. The cluster's client list is authoritative: every
+//! node immediately rejects a removed client, even if its certificate is still valid.
 
 use std::time::{Duration, SystemTime};
 

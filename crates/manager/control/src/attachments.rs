@@ -1,5 +1,5 @@
-//! Attaches standalone containers to attachable networks. A node sends its full attachment set on every change and for
-//! each new session, so unused addresses cannot leak.
+//! Attaches standalone containers to attachable networks. A node sends its full attachment set on
+//! every change and for each new session, so unused addresses cannot leak.
 
 use prost::Message;
 use swarm_access::authorize::calling_node;
@@ -18,9 +18,11 @@ use tonic::{Request, Response, Status};
 
 use crate::network::find_overlap;
 
-/// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager stores them.
+/// Maximum encoded size of a node's attachments in bytes, enough for a few thousand. Every manager
+/// stores them.
 const MAX_ATTACHMENT_BYTES: usize = 128 << 10;
-/// Maximum number of attachments per node. Validation compares them pairwise, so it takes quadratic time.
+/// Maximum number of attachments per node. Validation compares them pairwise, so it takes quadratic
+/// time.
 const MAX_ATTACHMENTS: usize = 2048;
 /// Length of a container ID, in hexadecimal digits.
 const CONTAINER_ID_LEN: usize = 64;
@@ -141,8 +143,8 @@ fn sync_attachments(
     Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false })
 }
 
-/// Returns the store version at which the container claimed its current DNS name and aliases. Changing any of them
-/// counts as a new claim.
+/// Returns the store version at which the container claimed its current DNS name and aliases.
+/// Changing any of them counts as a new claim.
 fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
     let unchanged = node.container_attachments.iter().find(|stored| {
         stored.container_id == attachment.container_id
@@ -190,7 +192,8 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
     Ok(())
 }
 
-/// Validates an attachment and resolves its network ID. `accepted` contains the attachments validated so far.
+/// Validates an attachment and resolves its network ID. `accepted` contains the attachments
+/// validated so far.
 fn validate_attachment(
     view: &View,
     node: &Node,

@@ -65,7 +65,8 @@ impl audit_server::Audit for AuditService {
     }
 }
 
-/// Fills in the node and user if the reporting node omitted them. Local socket users are recorded as root.
+/// Fills in the node and user if the reporting node omitted them. Local socket users are recorded
+/// as root.
 fn fill_defaults(node: &Node, mut event: AuditEvent) -> AuditEvent {
     if event.node.is_empty() {
         node.trusted_name().clone_into(&mut event.node);

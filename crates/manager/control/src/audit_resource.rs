@@ -1,4 +1,5 @@
-//! Describes the target resource of audited requests: all mutations and all requests that return keys.
+//! Describes the target resource of audited requests: all mutations and all requests that return
+//! keys.
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;

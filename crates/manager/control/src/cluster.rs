@@ -20,8 +20,8 @@ mod rpc;
 /// Name of the singleton cluster object.
 pub const CLUSTER_NAME: &str = "default";
 
-/// Allowed node certificate validity. Shorter values cause excessive renewals. The maximum is half the root CA's
-/// lifetime, because a certificate must not outlive its root CA.
+/// Allowed node certificate validity. Shorter values cause excessive renewals. The maximum is half
+/// the root CA's lifetime, because a certificate must not outlive its root CA.
 const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -145,7 +145,8 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Generates new join tokens and revokes the temporary tokens for the same roles. Existing nodes are not affected.
+/// Generates new join tokens and revokes the temporary tokens for the same roles. Existing nodes
+/// are not affected.
 fn rotate_join_tokens(
     cluster: &mut Cluster,
     request: &UpdateClusterRequest,

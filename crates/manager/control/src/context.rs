@@ -81,8 +81,8 @@ impl ControlContext {
         Ok(context)
     }
 
-    /// Returns a context backed by an isolated copy of `view`. The same validation applies, but writes do not affect the
-    /// cluster.
+    /// Returns a context backed by an isolated copy of `view`. The same validation applies, but
+    /// writes do not affect the cluster.
     pub(crate) fn for_simulation(&self, view: &View) -> Self {
         let mut write_checks = self.write_checks.clone();
         write_checks.admission = self.admission().for_simulation();
@@ -101,7 +101,8 @@ impl ControlContext {
         &*self.write_checks.admission
     }
 
-    /// Returns a view that includes all previously acknowledged writes. Replica reads skip the read barrier.
+    /// Returns a view that includes all previously acknowledged writes. Replica reads skip the read
+    /// barrier.
     pub async fn view(&self) -> Result<View, ApiError> {
         if self.replica_read.is_none() {
             self.managers.read_barrier().await?;
@@ -117,7 +118,8 @@ impl ControlContext {
         }
     }
 
-    /// Returns the ID for the `index`-th object created by this request. The ID is stable across retries.
+    /// Returns the ID for the `index`-th object created by this request. The ID is stable across
+    /// retries.
     pub fn nth_new_id(&self, index: usize) -> String {
         let Some(key) = &self.idempotency_key else {
             return id::random_id();

@@ -1,5 +1,5 @@
-//! Placement explanations and dry runs. A dry run applies a change to a copy of the cluster state and runs the
-//! `reconcile` passes on that copy, leaving the cluster unmodified.
+//! Placement explanations and dry runs. A dry run applies a change to a copy of the cluster state
+//! and runs the `reconcile` passes on that copy, leaving the cluster unmodified.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +80,8 @@ fn explained_tasks(view: &View, service_id: &Id<Service>) -> Vec<Task> {
     current.values().copied().chain(replacements).cloned().collect()
 }
 
-/// Returns the error of the latest failed task that any of `tasks` replaces. Empty if all of them have started.
+/// Returns the error of the latest failed task that any of `tasks` replaces. Empty if all of them
+/// have started.
 fn last_failure(view: &View, service_id: &Id<Service>, tasks: &[Task]) -> String {
     let retrying_slots: BTreeSet<String> = tasks
         .iter()
@@ -250,8 +251,8 @@ fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<Strin
     ids.iter().chain(others).cloned().collect()
 }
 
-/// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has tasks before or after
-/// the change.
+/// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has
+/// tasks before or after the change.
 fn no_tasks_slot(
     before: &View,
     after: &View,
@@ -309,7 +310,8 @@ fn diff_slot(
     Some(slot)
 }
 
-/// Returns the live task of each slot, keyed by slot name. Prefers the running task during an update.
+/// Returns the live task of each slot, keyed by slot name. Prefers the running task during an
+/// update.
 fn live_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
     let mut tasks = current_tasks(view, service_id);
     tasks.retain(|_, task| is_live(task));

@@ -1,6 +1,7 @@
 //! Rejects features that a manager on an older release would drop, for example during an upgrade.
 //!
-//! Worker feature levels never cause a rejection. They are self-reported, so they only affect scheduling.
+//! Worker feature levels never cause a rejection. They are self-reported, so they only affect
+//! scheduling.
 
 use swarm_access::error::ApiError;
 use swarm_api::feature_gate::Feature;

@@ -1,4 +1,5 @@
-//! Authorizes peer-to-peer image transfers. This runs on the leader because workers do not have each other's tasks.
+//! Authorizes peer-to-peer image transfers. This runs on the leader because workers do not have
+//! each other's tasks.
 
 use swarm_api::id::Id;
 use swarm_api::{Task, stack};

@@ -1,4 +1,5 @@
-//! Finds the services, tasks and containers that use a network, secret, config or volume and therefore block its removal.
+//! Finds the services, tasks and containers that use a network, secret, config or volume and
+//! therefore block its removal.
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
@@ -8,8 +9,8 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
-/// Returns the names of the `current` services, plus updating services that could roll back to a spec for which
-/// `uses_object` is true.
+/// Returns the names of the `current` services, plus updating services that could roll back to a
+/// spec for which `uses_object` is true.
 pub fn service_names<'a>(
     current: impl Iterator<Item = &'a Service>,
     view: &'a View,
@@ -33,7 +34,8 @@ pub fn route_secrets<'a>(view: &'a View, routes: &'a [HttpRoute]) -> impl Iterat
     names.filter_map(|name| view.by_name::<Secret>(name)).map(|secret| secret.id.as_str())
 }
 
-/// Returns the name of each secret that a followed stack uses for its repository or webhook, with the name of the stack.
+/// Returns the name of each secret that a followed stack uses for its repository or webhook, with
+/// the name of the stack.
 pub fn follow_secrets(view: &View) -> impl Iterator<Item = (&str, &str)> {
     view.all::<Stack>().flat_map(|stack| {
         let spec = stack.follow.iter().filter_map(|follow| follow.spec.as_ref());

@@ -15,7 +15,8 @@ use crate::operator::quota;
 use crate::status::task_counts;
 use swarm_orchestrator::volume::unavailable_reason;
 
-/// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds label cardinality.
+/// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds
+/// label cardinality.
 pub const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.

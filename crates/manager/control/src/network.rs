@@ -1,4 +1,5 @@
-//! Network handlers. User-specified subnets are validated here; the allocator assigns the VNI, subnet and gateway.
+//! Network handlers. User-specified subnets are validated here; the allocator assigns the VNI,
+//! subnet and gateway.
 
 mod ipam;
 mod local;
@@ -20,7 +21,8 @@ pub use ipam::{find_overlap, warnings};
 
 /// Docker's driver option key for the MTU.
 const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
-/// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation headers.
+/// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation
+/// headers.
 const MAX_PACKET_SIZE: u32 = 65_535;
 
 /// Creates a network. The response warns about overlapping subnets and options without effect.
@@ -48,7 +50,8 @@ pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError
     Ok(tx.create(network)?)
 }
 
-/// Updates labels and expands subnets. Other fields are immutable because running tasks depend on them.
+/// Updates labels and expands subnets. Other fields are immutable because running tasks depend on
+/// them.
 pub async fn update(
     context: &ControlContext,
     request: UpdateNetworkRequest,
@@ -158,8 +161,8 @@ pub async fn get(
     Ok(GetNetworkResponse { network: Some(view.resolve::<Network>(&request.network)?.clone()) })
 }
 
-/// Removes a network. The name is released immediately, but deletion is deferred until the last task that uses the
-/// network has stopped.
+/// Removes a network. The name is released immediately, but deletion is deferred until the last
+/// task that uses the network has stopped.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveNetworkRequest,
@@ -327,7 +330,8 @@ pub fn configured_mtu(spec: &NetworkSpec) -> Option<u32> {
     spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION))?.parse().ok()
 }
 
-/// Rejects an MTU that no node's underlay can carry. The check is skipped if any node has not reported its MTU.
+/// Rejects an MTU that no node's underlay can carry. The check is skipped if any node has not
+/// reported its MTU.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let Some(mtu) = configured_mtu(&spec) else { return Ok(()) };

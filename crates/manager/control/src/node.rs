@@ -1,4 +1,5 @@
-//! Node handlers: labels, availability, desired role and removal. `membership` reconciles the actual role.
+//! Node handlers: labels, availability, desired role and removal. `membership` reconciles the
+//! actual role.
 
 pub mod problems;
 mod rpc;
@@ -22,7 +23,8 @@ use swarm_rpc::prelude::*;
 use crate::context::ControlContext;
 use crate::filter;
 
-/// Clock skew allowance added to the certificate validity before a removed node's revocation expires.
+/// Clock skew allowance added to the certificate validity before a removed node's revocation
+/// expires.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub async fn list(
@@ -101,7 +103,8 @@ pub async fn update(
     Ok(UpdateNodeResponse { node: Some(node) })
 }
 
-/// Rejects promotion of a node running an older release, which would drop unknown fields as a manager.
+/// Rejects promotion of a node running an older release, which would drop unknown fields as a
+/// manager.
 fn check_promotable(node: &Node) -> Result<(), ApiError> {
     if node.supports_all_features() {
         Ok(())
@@ -114,7 +117,8 @@ fn check_promotable(node: &Node) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot remove the last two managers.
+/// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot
+/// remove the last two managers.
 fn check_not_last_manager(view: &View, id: &Id<Node>) -> Result<(), ApiError> {
     if view.all::<Node>().any(|node| node.id() != id && node.desired_role() == NodeRole::Manager) {
         Ok(())
@@ -154,7 +158,8 @@ pub async fn remove(
     Ok(RemoveNodeResponse {})
 }
 
-/// Resolves the node to remove. If a host has rejoined under the same hostname, prefers the node that is down.
+/// Resolves the node to remove. If a host has rejoined under the same hostname, prefers the node
+/// that is down.
 fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, ApiError> {
     let node = view.resolve::<Node>(reference)?;
     if node.id == reference {
@@ -205,7 +210,8 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
     }
 }
 
-/// Rejects the removal of a node with the current copy of a volume, because a removed node cannot return with its data.
+/// Rejects the removal of a node with the current copy of a volume, because a removed node cannot
+/// return with its data.
 fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
     let mut volumes = view.all::<Volume>().filter(|volume| {
         volume.node_id == node.id && volume.condition() != VolumeCondition::Missing
@@ -247,7 +253,8 @@ fn revoke_certificate(
     Ok(tx.update(cluster)?)
 }
 
-/// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the remainder.
+/// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the
+/// remainder.
 fn orphan_tasks(
     tx: &mut Transaction,
     node_id: &Id<Node>,

@@ -22,16 +22,17 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::task::find;
 
-/// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node rejects requests for
-/// containers that it does not have.
+/// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node
+/// rejects requests for containers that it does not have.
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of tasks listed in an error.
 const MAX_LISTED_TASKS: usize = 10;
-/// Minimum container ID prefix length for cluster-wide lookups, equal to the short ID length. Shorter prefixes could
-/// match another container or a name.
+/// Minimum container ID prefix length for cluster-wide lookups, equal to the short ID length.
+/// Shorter prefixes could match another container or a name.
 const MIN_ID_PREFIX_LEN: usize = 12;
 
-/// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay buffers.
+/// Memory charged to the caller for each connection to a node, in bytes: TLS, HTTP/2 and relay
+/// buffers.
 const CONNECTION_BYTES: usize = 120 << 10;
 
 /// Serves [`EngineProxy`](engine_proxy_server::EngineProxy) on every manager.
@@ -76,8 +77,8 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let first = EngineChunk { data: first.data, ..EngineChunk::default() };
         let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
-            // An aborted client stream must not appear as a clean half-close. The whole call is canceled instead, which
-            // notifies the node.
+            // An aborted client stream must not appear as a clean half-close. The whole call is
+            // canceled instead, which notifies the node.
             Err(_) => Either::Right(future::pending()),
         });
         let mut outbound = Request::new(stream::iter([first]).chain(remaining));
@@ -126,7 +127,8 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
     }
 }
 
-/// Passes errors from the node through unchanged. Maps transport errors to a code that clients do not retry.
+/// Passes errors from the node through unchanged. Maps transport errors to a code that clients do
+/// not retry.
 fn map_node_error(status: Status, context: std::fmt::Arguments<'_>) -> Status {
     // Only a status that the local transport created has a source.
     match std::error::Error::source(&status) {
@@ -196,8 +198,8 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
     }
 }
 
-/// Returns the service's only running task, or its latest task if none is running. Fails if several are running or the
-/// service has no tasks.
+/// Returns the service's only running task, or its latest task if none is running. Fails if several
+/// are running or the service has no tasks.
 fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
     let mut running: Vec<&Task> = view
         .tasks_by_service(service.id())

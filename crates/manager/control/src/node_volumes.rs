@@ -1,6 +1,8 @@
-//! The `NodeVolumes` service: nodes report their volumes and operations, and ask which volumes and images are in use.
+//! The `NodeVolumes` service: nodes report their volumes and operations, and ask which volumes and
+//! images are in use.
 //!
-//! Nodes are not trusted. A report affects only the caller's own copies and operations, and its writes are rate-limited.
+//! Nodes are not trusted. A report affects only the caller's own copies and operations, and its
+//! writes are rate-limited.
 
 mod inventory;
 mod progress;
@@ -39,7 +41,8 @@ use swarm_controller::clock::Clock;
 const MAX_ENTRIES: usize = 16_384;
 /// Limit of the writes that a node causes, not counting progress and changes that happen only once.
 const WRITE_RATE: Rate = Rate { burst: 60, interval: Duration::from_secs(5) };
-/// Maximum number of concurrent searches for references. Each occupies a thread of the blocking pool.
+/// Maximum number of concurrent searches for references. Each occupies a thread of the blocking
+/// pool.
 const MAX_SEARCHES: usize = 2;
 
 /// Implementation of the `NodeVolumes` gRPC service.
@@ -59,8 +62,8 @@ impl NodeVolumesService {
         Self { store, managers, clock, limiters: Mutex::default(), searches }
     }
 
-    /// Records a node's report. If the rate limit is exceeded, the remaining parts are still recorded and the error tells the
-    /// node to repeat the report.
+    /// Records a node's report. If the rate limit is exceeded, the remaining parts are still
+    /// recorded and the error tells the node to repeat the report.
     pub async fn report(
         &self,
         node_id: &Id<Node>,
@@ -112,7 +115,8 @@ impl NodeVolumesService {
             ))),
         };
 
-        // The node deletes data after a successful response, so the absence of the volume must not be a stale read.
+        // The node deletes data after a successful response, so the absence of the volume must not
+        // be a stale read.
         self.managers.read_barrier().await?;
         self.store.transact(now, release).await
     }
@@ -144,7 +148,8 @@ impl node_volumes_server::NodeVolumes for NodeVolumesService {
         check_count("images", request.images.len(), MAX_ENTRIES)?;
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
 
-        // The semaphore is never closed. The thread holds the permit, because it continues if the request is canceled.
+        // The semaphore is never closed. The thread holds the permit, because it continues if the
+        // request is canceled.
         let permit = self.searches.clone().acquire_owned().await.ok();
 
         let view = self.store.view();

@@ -1,5 +1,6 @@
-//! Authorization of writes by operators. An operator may change only objects in its stacks, using names owned by these
-//! stacks and settings allowed by [`swarm_spec::grant`], and within the stack quotas.
+//! Authorization of writes by operators. An operator may change only objects in its stacks, using
+//! names owned by these stacks and settings allowed by [`swarm_spec::grant`], and within the stack
+//! quotas.
 //!
 //! The checks inspect a transaction's writes, so they apply to every RPC.
 
@@ -24,7 +25,8 @@ mod volume;
 use ownership::{Stacks, enters_stack, stack_name};
 use volume::ProtectedVolumes;
 
-/// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local root user.
+/// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local
+/// root user.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted_client(client) {
         OperatorAuthorizer::new(client, tx.view()).check_writes(tx)?;
@@ -37,7 +39,8 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
     dns_scope::check_conflicts(tx)
 }
 
-/// Denies access to an object that `client` may not change. Used where a response would reveal the object's data.
+/// Denies access to an object that `client` may not change. Used where a response would reveal the
+/// object's data.
 pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
     match restricted_client(client) {
         Some(client) => check_access(client, object),
@@ -45,7 +48,8 @@ pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Resu
     }
 }
 
-/// Denies a request on a stack that `client` may not change, even if the request would write nothing.
+/// Denies a request on a stack that `client` may not change, even if the request would write
+/// nothing.
 pub fn check_stack(client: Option<&ApiClient>, stack: &str) -> Result<(), ApiError> {
     if let Some(client) = client
         && !client.may_change(stack)
@@ -185,7 +189,8 @@ impl<'a> OperatorAuthorizer<'a> {
         self.check_object(before, after, |n| grant::restricted_network_setting(n.spec.as_ref()?))
     }
 
-    /// Checks a write to an object. `restricted_setting` returns the object's first admin-only setting.
+    /// Checks a write to an object. `restricted_setting` returns the object's first admin-only
+    /// setting.
     fn check_object<T: Stored>(
         &self,
         before: Option<&T>,
@@ -203,8 +208,8 @@ impl<'a> OperatorAuthorizer<'a> {
         Ok(())
     }
 
-    /// Checks that the object is in one of the operator's stacks before and after the write. If the object enters a
-    /// stack, that stack must own its name.
+    /// Checks that the object is in one of the operator's stacks before and after the write. If the
+    /// object enters a stack, that stack must own its name.
     fn check_ownership<T: Stored>(
         &self,
         before: Option<&T>,

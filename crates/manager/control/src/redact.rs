@@ -1,5 +1,5 @@
-//! Removes sensitive data from responses: secret data, registry credentials, root CA keys and manager keys. Volume
-//! credentials and pre-backup commands are also removed for non-admin clients.
+//! Removes sensitive data from responses: secret data, registry credentials, root CA keys and
+//! manager keys. Volume credentials and pre-backup commands are also removed for non-admin clients.
 
 use std::any::Any;
 
@@ -13,7 +13,8 @@ fn is_restricted(client: Option<&ApiClient>) -> bool {
     client.is_some_and(|client| client.role() != ClientRole::Admin)
 }
 
-/// Redacts the volume credentials and commands in a response of the control API, unless the caller is an admin.
+/// Redacts the volume credentials and commands in a response of the control API, unless the caller
+/// is an admin.
 pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     if !is_restricted(client) {
         return;
@@ -77,7 +78,8 @@ pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
     NotificationTarget { endpoint: None, known_events: Vec::new(), ..target.clone() }
 }
 
-/// Removes the private keys and challenge responses of a certificate, and a failure that has no effect.
+/// Removes the private keys and challenge responses of a certificate, and a failure that has no
+/// effect.
 pub fn certificate(certificate: &Certificate) -> Certificate {
     let failure = certificate.active_failure().cloned();
     let mut certificate = Certificate { failure, ..certificate.clone() };
@@ -96,7 +98,8 @@ pub fn service(service: Service) -> Service {
     Service { registry_auth: None, ..service }
 }
 
-/// Removes root CA keys, manager keys, the registry password and log credentials. Also removes join tokens for non-admins.
+/// Removes root CA keys, manager keys, the registry password and log credentials. Also removes join
+/// tokens for non-admins.
 pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     if let Some(root) = &mut cluster.root_ca {
         root.key_pem.clear();
@@ -122,7 +125,8 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     cluster
 }
 
-/// Returns the follow state of `stack`. The values of its variables are hidden unless `client` may change the stack.
+/// Returns the follow state of `stack`. The values of its variables are hidden unless `client` may
+/// change the stack.
 pub fn follow(stack: &Stack, client: Option<&ApiClient>) -> Option<StackFollow> {
     let mut follow = stack.follow.clone()?;
     if client.is_some_and(|client| !client.may_change(stack.name()))

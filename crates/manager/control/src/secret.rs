@@ -1,4 +1,5 @@
-//! Secret handlers. Secret data is sent only to nodes with tasks that use it and never appears in responses.
+//! Secret handlers. Secret data is sent only to nodes with tasks that use it and never appears in
+//! responses.
 
 mod rpc;
 

@@ -1,5 +1,5 @@
-//! Logic shared by secrets and configs: names must be valid file names, data is size-limited and immutable, and objects
-//! in use by a service cannot be removed.
+//! Logic shared by secrets and configs: names must be valid file names, data is size-limited and
+//! immutable, and objects in use by a service cannot be removed.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
@@ -19,11 +19,13 @@ pub trait SecretOrConfig: Updatable {
 
     /// Returns the spec's annotations and data.
     fn annotations_and_data(&self) -> Option<(&Annotations, &[u8])>;
-    /// Returns the driver that expands the data for each task, or an empty string if the data is not a template.
+    /// Returns the driver that expands the data for each task, or an empty string if the data is
+    /// not a template.
     fn template_driver(&self) -> &str;
     /// Returns the name of which the object is a version, or an empty string.
     fn version_of(&self) -> &str;
-    /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as the error.
+    /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as
+    /// the error.
     fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>>;
     /// Returns the names of the services that use the object.
     fn services_using(view: &View, id: &Id<Self>) -> Vec<String>;

@@ -43,7 +43,8 @@ pub async fn create(
     Ok(CreateServiceResponse { service: services.pop(), warnings })
 }
 
-/// Applies several service changes in one transaction. Conflicts are checked after all changes, so two services can swap ports.
+/// Applies several service changes in one transaction. Conflicts are checked after all changes, so
+/// two services can swap ports.
 pub async fn batch_update(
     context: &ControlContext,
     request: BatchUpdateServicesRequest,
@@ -140,8 +141,8 @@ fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, Api
     })
 }
 
-/// Converts a requested spec to its stored form: resolves names to IDs and applies the settings required by the client's
-/// role. `stored` is the service being updated.
+/// Converts a requested spec to its stored form: resolves names to IDs and applies the settings
+/// required by the client's role. `stored` is the service being updated.
 fn prepare_spec(
     context: &ControlContext,
     view: &View,
@@ -300,8 +301,8 @@ impl ServiceUpdate {
         prepare_spec(context, view, Some(stored), spec).map(Some)
     }
 
-    /// Returns whether the service already matches the update. Rewriting the spec of a paused update resumes it, so that
-    /// is not a no-op.
+    /// Returns whether the service already matches the update. Rewriting the spec of a paused
+    /// update resumes it, so that is not a no-op.
     fn is_noop(&self, context: &ControlContext, view: &View) -> Result<bool, ApiError> {
         let stored = view.resolve::<Service>(&self.request.service_id)?;
         let Some(desired) = self.desired_spec(context, view, stored)? else { return Ok(false) };
@@ -462,8 +463,8 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, n
     }
 }
 
-/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs, so a second rollback
-/// undoes the first.
+/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs, so a
+/// second rollback undoes the first.
 fn roll_back(
     context: &ControlContext,
     tx: &Transaction,

@@ -1,5 +1,5 @@
-//! Decrypts the SOPS files of a request before its transaction. Later steps see only plaintext, so encrypting the same data
-//! again changes nothing.
+//! Decrypts the SOPS files of a request before its transaction. Later steps see only plaintext, so
+//! encrypting the same data again changes nothing.
 
 pub(crate) mod backend;
 
@@ -25,8 +25,8 @@ pub async fn decrypt_stack(context: &ControlContext, spec: &mut StackSpec) -> Re
     decrypt(context, &spec.name, secrets).await
 }
 
-/// Replaces the data of the encrypted `secrets` with their plaintext, using the cluster-wide keys and the keys of `stack`.
-/// Each secret has the source position that prefixes its errors.
+/// Replaces the data of the encrypted `secrets` with their plaintext, using the cluster-wide keys
+/// and the keys of `stack`. Each secret has the source position that prefixes its errors.
 pub async fn decrypt(
     context: &ControlContext,
     stack: &str,

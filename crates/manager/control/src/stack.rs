@@ -1,5 +1,6 @@
-//! Stack handlers. The members of a stack are the objects with its namespace label, and the `Stack` object holds its
-//! revisions. A deployment, rollback or removal is one transaction that uses the same code as the handlers of each kind.
+//! Stack handlers. The members of a stack are the objects with its namespace label, and the `Stack`
+//! object holds its revisions. A deployment, rollback or removal is one transaction that uses the
+//! same code as the handlers of each kind.
 //!
 //! ```text
 //! declaration ─▶ network, rotate, service ─▶ manifest ─▶ revision ─▶ gc

@@ -1,6 +1,8 @@
-//! Service status: task counts, the reasons why tasks are not running, and the state of the rollout.
+//! Service status: task counts, the reasons why tasks are not running, and the state of the
+//! rollout.
 //!
-//! A status is a pure function of a store view. It is computed for the clients that request it and is never replicated.
+//! A status is a pure function of a store view. It is computed for the clients that request it and
+//! is never replicated.
 
 mod cache;
 mod rollout;
@@ -30,8 +32,8 @@ pub(crate) fn service_status(view: &View, service: &Service) -> ServiceStatus {
     }
 }
 
-/// Computes the statuses of the services that `changes` affect, by service ID. `view` must include the changes. If
-/// `scope` is set, only those services are considered.
+/// Computes the statuses of the services that `changes` affect, by service ID. `view` must include
+/// the changes. If `scope` is set, only those services are considered.
 pub(crate) fn affected_statuses<'a>(
     view: &'a View,
     changes: impl Iterator<Item = &'a Change>,
@@ -104,7 +106,8 @@ fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
     errors.filter(|error| seen.insert(error.message.clone())).take(MAX_ERRORS).collect()
 }
 
-/// Returns the reason why the current task of a slot is not running, or `None` if it is running or starting normally.
+/// Returns the reason why the current task of a slot is not running, or `None` if it is running or
+/// starting normally.
 fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     let (task, previous) = tasks.split_first()?;
     if !task.should_run() || matches!(task.state(), TaskState::Running | TaskState::Complete) {
@@ -127,8 +130,8 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     Some(TaskError { message, retry_at })
 }
 
-/// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
-/// Only tasks of a job's latest run count as completed.
+/// Counts a service's tasks. A task is running if its desired and actual states are running and its
+/// node is not down. Only tasks of a job's latest run count as completed.
 pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     let running = view.task_summary(service.id()).running;
     let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
@@ -154,7 +157,8 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     counts
 }
 
-/// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one of its tasks.
+/// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one
+/// of its tasks.
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let occupied: BTreeSet<&str> = view

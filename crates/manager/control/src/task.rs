@@ -1,4 +1,5 @@
-//! Task handlers. Clients can list tasks and connect them to networks; `reconcile` manages all other task state.
+//! Task handlers. Clients can list tasks and connect them to networks; `reconcile` manages all
+//! other task state.
 
 pub mod connect;
 pub mod find;
@@ -70,7 +71,8 @@ pub async fn get(
     Ok(GetTaskResponse { task: Some(task.clone()) })
 }
 
-/// Resolves names to IDs. The full ID of a removed object is accepted because its tasks may still exist.
+/// Resolves names to IDs. The full ID of a removed object is accepted because its tasks may still
+/// exist.
 fn resolve_ids<T: Stored>(
     view: &View,
     references: &[String],

@@ -1,4 +1,5 @@
-//! Volume handlers. They only start or cancel operations; `reconcile` advances them and commits their results. See `docs/design/volumes.md`.
+//! Volume handlers. They only start or cancel operations; `reconcile` advances them and commits
+//! their results. See `docs/design/volumes.md`.
 
 pub mod abandon;
 pub mod health;

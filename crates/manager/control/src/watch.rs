@@ -1,4 +1,5 @@
-//! Streams store changes to clients, for progress output and events. Objects are redacted as in other responses.
+//! Streams store changes to clients, for progress output and events. Objects are redacted as in
+//! other responses.
 //!
 //! No per-client backlog is stored: a client that falls behind must resync.
 
@@ -21,9 +22,11 @@ use crate::{filter, redact, status};
 
 /// Maximum number of selectors per watch. Watching a stack requires two per service.
 const MAX_SELECTORS: usize = 8192;
-/// Memory charged to the caller for each selector, in bytes. A decoded selector is much larger than an encoded one.
+/// Memory charged to the caller for each selector, in bytes. A decoded selector is much larger than
+/// an encoded one.
 const SELECTOR_BYTES: usize = 256;
-/// Minimum interval between messages with service statuses. Bounds the cost of a service whose tasks change frequently.
+/// Minimum interval between messages with service statuses. Bounds the cost of a service whose
+/// tasks change frequently.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval for a watch of specific services, whose client is waiting for them.
 const SCOPED_STATUS_INTERVAL: Duration = Duration::from_millis(20);
@@ -79,7 +82,8 @@ struct Watcher {
     initial: Option<WatchMessage>,
 }
 
-/// Returns the change stream. The first message has no events and contains the version from which the stream is complete.
+/// Returns the change stream. The first message has no events and contains the version from which
+/// the stream is complete.
 fn watch(
     store: &Store,
     request: WatchRequest,
@@ -179,8 +183,8 @@ fn to_store_selector(requested: WatchSelector) -> Selector {
     }
 }
 
-/// Converts a change to an event. Returns `None` for audit batches and stack manifests, which only admins may watch, and
-/// for networks already reported as removed.
+/// Converts a change to an event. Returns `None` for audit batches and stack manifests, which only
+/// admins may watch, and for networks already reported as removed.
 fn to_watch_event(
     change: &Change,
     include_previous: bool,

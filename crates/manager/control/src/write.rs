@@ -42,8 +42,8 @@ impl ControlContext {
         }
     }
 
-    /// Updates the object identified by `reference` at most once per request ID and returns its current state.
-    /// `callback` returns the object ID.
+    /// Updates the object identified by `reference` at most once per request ID and returns its
+    /// current state. `callback` returns the object ID.
     pub async fn update_object<T: Stored>(
         &self,
         reference: &str,

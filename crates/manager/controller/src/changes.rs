@@ -30,12 +30,14 @@ impl Signal {
     }
 }
 
-/// Waits for a relevant change to an object other than a task. Also returns if the subscription lagged and may have missed one.
+/// Waits for a relevant change to an object other than a task. Also returns if the subscription
+/// lagged and may have missed one.
 pub async fn wait_for_change(commits: &mut Subscription, is_relevant: fn(&Change) -> bool) {
     wait_for_commit(commits, Tasks::Ignored, is_relevant).await;
 }
 
-/// Whether changes to tasks can be relevant. During a large deployment, they make a subscription lag.
+/// Whether changes to tasks can be relevant. During a large deployment, they make a subscription
+/// lag.
 #[derive(Clone, Copy)]
 pub enum Tasks {
     Ignored,

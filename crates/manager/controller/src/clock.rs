@@ -1,4 +1,5 @@
-//! Injectable wall clock, so that tests can control the time. Durations and sleeps use Tokio's clock instead.
+//! Injectable wall clock, so that tests can control the time. Durations and sleeps use Tokio's
+//! clock instead.
 
 use std::fmt::{Debug, Formatter};
 use std::sync::Arc;

@@ -10,8 +10,8 @@ use crate::changes::{Signal, Tasks};
 
 /// A kind of recurring job.
 ///
-/// A run can be dropped at any `await` and is then repeated, possibly by another manager, so it must
-/// be idempotent. Runs with the same key never overlap.
+/// A run can be dropped at any `await` and is then repeated, possibly by another manager, so it
+/// must be idempotent. Runs with the same key never overlap.
 pub trait Controller: Send + Sync + 'static {
     /// The state on which a job depends, or `()` for [`Jobs::single`].
     type Input: Clone + PartialEq + Send + Sync + 'static;
@@ -56,8 +56,8 @@ pub trait Controller: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Next, JobError>> + Send;
 }
 
-/// The jobs of a controller: a single one, or collected pairs of a key, such as an object ID, and an
-/// input. A keyed job runs again when its input changes.
+/// The jobs of a controller: a single one, or collected pairs of a key, such as an object ID, and
+/// an input. A keyed job runs again when its input changes.
 pub struct Jobs<I> {
     pub(crate) inputs: BTreeMap<String, I>,
     pub(crate) is_single: bool,
@@ -130,8 +130,9 @@ impl Next {
         Self::after(Duration::ZERO)
     }
 
-    /// With backoff of at most `limit`, or earlier after a change. This is for a failure that the job
-    /// has stored in its object, such as an unreachable webhook, so that it is not reported twice.
+    /// With backoff of at most `limit`, or earlier after a change. This is for a failure that the
+    /// job has stored in its object, such as an unreachable webhook, so that it is not reported
+    /// twice.
     pub fn retry_within(limit: Duration) -> Self {
         Self { timer: Timer::Backoff { limit }, pause: Duration::ZERO }
     }

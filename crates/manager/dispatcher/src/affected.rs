@@ -1,5 +1,5 @@
-//! Determines which nodes a commit affects and which parts of their assignments may have changed. When a task changes,
-//! only the nodes on its networks recompute its service's endpoints.
+//! Determines which nodes a commit affects and which parts of their assignments may have changed.
+//! When a task changes, only the nodes on its networks recompute its service's endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,8 @@ pub(super) struct Affected {
     pub(super) has_task_updates: bool,
     /// Nodes that gained or lost a singleton task.
     nodes_with_lease_changes: BTreeSet<IdBuf<Node>>,
-    /// Nodes whose network attachments changed, so that all of their assignments must be recomputed.
+    /// Nodes whose network attachments changed, so that all of their assignments must be
+    /// recomputed.
     nodes_to_recompute: BTreeSet<IdBuf<Node>>,
     /// Whether a network, secret, config or tunnel secret changed, which any node may depend on.
     all_nodes_have_local_changes: bool,
@@ -182,7 +183,8 @@ impl Affected {
         );
     }
 
-    /// Marks a service as changed for the nodes on `networks`. Has no effect if `networks` is empty.
+    /// Marks a service as changed for the nodes on `networks`. Has no effect if `networks` is
+    /// empty.
     fn mark_service(
         &mut self,
         service_id: &Id<Service>,
@@ -342,8 +344,9 @@ fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
         && is_routable(view, old) == is_routable(view, new)
 }
 
-/// Returns whether a task has only advanced towards ready or terminal, so that no connection fails if the nodes learn of
-/// it later: it has no new address, and no backend of an existing service is withdrawn.
+/// Returns whether a task has only advanced towards ready or terminal, so that no connection fails
+/// if the nodes learn of it later: it has no new address, and no backend of an existing service is
+/// withdrawn.
 fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
     // A ready task ranks above a starting one, which ranks above any other.
     let rank_before = (is_ready(view, old), is_starting(view, old));
@@ -357,7 +360,8 @@ fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
         && !(is_withdrawn && view.get::<Service>(new.service_id()).is_some())
 }
 
-/// Returns whether only the node's volume inventory changed, on which no assignment or session depends.
+/// Returns whether only the node's volume inventory changed, on which no assignment or session
+/// depends.
 fn only_volumes_differ(old: &Node, new: &Node) -> bool {
     old.volumes != new.volumes
         && *old == Node { meta: old.meta, volumes: old.volumes.clone(), ..new.clone() }

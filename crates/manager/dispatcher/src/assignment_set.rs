@@ -1,5 +1,5 @@
-//! Tracks the assignments sent to an agent and computes incremental updates. Only digests are kept, so that secrets are
-//! not duplicated in memory per agent.
+//! Tracks the assignments sent to an agent and computes incremental updates. Only digests are kept,
+//! so that secrets are not duplicated in memory per agent.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -32,7 +32,8 @@ pub(super) struct AssignmentSet {
 }
 
 impl AssignmentSet {
-    /// Creates the state for a new stream that continues from `version` of the session's previous stream.
+    /// Creates the state for a new stream that continues from `version` of the session's previous
+    /// stream.
     pub(super) fn new(version: u64, node_id: &Id<Node>) -> AssignmentSet {
         AssignmentSet {
             node_id: node_id.to_owned(),
@@ -69,7 +70,8 @@ impl AssignmentSet {
         }
     }
 
-    /// Returns the unsent peer changes, plus a change that removes the node from its own peer list if needed.
+    /// Returns the unsent peer changes, plus a change that removes the node from its own peer list
+    /// if needed.
     fn peer_changes(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
         let after = std::mem::replace(&mut self.last_peer_change, peers.last_change());
         let exclude_self = peers.changed_since(&self.node_id, after);
@@ -79,8 +81,8 @@ impl AssignmentSet {
         )
     }
 
-    /// Returns the messages that update the agent to `desired` within `scope`. Updates are in dependency order and
-    /// removals in reverse order.
+    /// Returns the messages that update the agent to `desired` within `scope`. Updates are in
+    /// dependency order and removals in reverse order.
     pub(super) fn incremental_messages(
         &mut self,
         scope: &Scope,
@@ -195,8 +197,8 @@ fn update_change(assignment: Assignment) -> AssignmentChange {
     AssignmentChange { action: Action::Update.into(), assignment: Some(assignment) }
 }
 
-/// Hashes an assignment, excluding agent-reported and manager-only fields so that they do not trigger updates.
-/// Leaves `item` unchanged.
+/// Hashes an assignment, excluding agent-reported and manager-only fields so that they do not
+/// trigger updates. Leaves `item` unchanged.
 fn digest(item: &mut Assignment) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &mut item.item {

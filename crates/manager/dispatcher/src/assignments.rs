@@ -1,6 +1,7 @@
-//! Computes a node's assignments as a pure function of the view: its tasks and their dependencies, its volumes, its networks,
-//! and the services on these networks. A new stream receives the full set; later changes recompute only the affected scope.
-//! `peer_list` handles information about other nodes.
+//! Computes a node's assignments as a pure function of the view: its tasks and their dependencies,
+//! its volumes, its networks, and the services on these networks. A new stream receives the full
+//! set; later changes recompute only the affected scope. `peer_list` handles information about
+//! other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use swarm_raft_store::View;
 use super::endpoint::{EndpointCache, ingress_network};
 use super::volume;
 
-/// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its dependencies.
+/// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its
+/// dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentKey {
     /// Secret ID.
@@ -111,7 +113,8 @@ impl Scope {
     }
 }
 
-/// Returns the node's assignments within `scope`, except for those of the HTTP proxy. Advances the `endpoints` cache to `view`.
+/// Returns the node's assignments within `scope`, except for those of the HTTP proxy. Advances the
+/// `endpoints` cache to `view`.
 pub(super) fn assignments_in_scope(
     view: &View,
     endpoints: &mut EndpointCache,
@@ -155,7 +158,8 @@ pub(super) fn assignments_in_scope(
     assignments
 }
 
-/// Returns the networks that the node must set up: its own attachments, the networks of its live tasks, and ingress.
+/// Returns the networks that the node must set up: its own attachments, the networks of its live
+/// tasks, and ingress.
 pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<IdBuf<Network>> {
     let attached = node.attachments.iter().map(|a| a.network_id());
     let live = view.tasks_by_node(node.id()).filter(|t| !t.is_terminal());
@@ -252,8 +256,8 @@ fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
     view.get::<Service>(task.service_id())?.registry_auth.as_ref()
 }
 
-/// Returns whether the task needs no secrets, configs or credentials, and uses only networks that its node is already
-/// attached to.
+/// Returns whether the task needs no secrets, configs or credentials, and uses only networks that
+/// its node is already attached to.
 pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let mounts_files = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());

@@ -15,7 +15,8 @@ use crate::http_settings::is_proxy_node;
 /// Time after which a node that has not acknowledged a challenge no longer delays its validation.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until the reachable proxies serve the stored challenges. Returns whether at least one does.
+/// Waits until the reachable proxies serve the stored challenges. Returns whether at least one
+/// does.
 pub(super) async fn publish_challenges(shared: &Shared) -> bool {
     let view = shared.store.view();
     let certificates = view

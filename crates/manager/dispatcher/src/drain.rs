@@ -16,14 +16,17 @@ use super::session::Session;
 
 /// Poll interval for a node that has no session.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for which one call waits for the requests of a node. The agent decides how often to repeat the call.
+/// Time for which one call waits for the requests of a node. The agent decides how often to repeat
+/// the call.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
-/// Waits until every node on the task's networks has applied the current state of its service. Also waits for nodes
-/// without a session until they are marked down, because their forwarding tables remain active while the daemon restarts
-/// or searches for a new leader. Returns whether a node still has requests to the task.
+/// Waits until every node on the task's networks has applied the current state of its service. Also
+/// waits for nodes without a session until they are marked down, because their forwarding tables
+/// remain active while the daemon restarts or searches for a new leader. Returns whether a node
+/// still has requests to the task.
 ///
-/// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and networks.
+/// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and
+/// networks.
 pub(super) async fn wait_drained(
     shared: &Shared,
     node_id: &Id<Node>,
@@ -71,7 +74,8 @@ async fn drain_node(
     timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await != Ok(true)
 }
 
-/// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
+/// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied
+/// them.
 pub(super) async fn wait_applied(shared: &Shared, node_id: &Id<Node>, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
         // If the session closes first, the wait is repeated with the node's next session.

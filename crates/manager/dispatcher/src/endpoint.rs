@@ -1,4 +1,5 @@
-//! Service endpoint assignments: addresses, names and backends per network. They are identical for all nodes and computed once.
+//! Service endpoint assignments: addresses, names and backends per network. They are identical for
+//! all nodes and computed once.
 
 pub(crate) mod attachments;
 
@@ -17,8 +18,8 @@ use swarm_template as template;
 /// Length of a container ID in hexadecimal digits.
 const CONTAINER_ID_LEN: usize = 64;
 
-/// Cache of service endpoints for one view. Without it, every agent that connects to a new leader would trigger a scan
-/// of all tasks.
+/// Cache of service endpoints for one view. Without it, every agent that connects to a new leader
+/// would trigger a scan of all tasks.
 #[derive(Debug, Default)]
 pub(super) struct EndpointCache {
     view: View,
@@ -31,7 +32,8 @@ pub(super) struct EndpointCache {
 }
 
 impl EndpointCache {
-    /// Advances to `view` and invalidates changed entries. The cost is proportional to the number of changes.
+    /// Advances to `view` and invalidates changed entries. The cost is proportional to the number
+    /// of changes.
     pub(super) fn advance(&mut self, view: &View) {
         if self.view.ptr_eq(view) {
             return;
@@ -107,7 +109,8 @@ impl EndpointCache {
         }
     }
 
-    /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of these containers.
+    /// Returns the IDs of nodes with attached containers. The node ID serves as the service ID of
+    /// these containers.
     pub(super) fn nodes_with_containers(&self) -> impl Iterator<Item = IdBuf<Service>> {
         self.nodes_with_containers.iter().map(|id| attachments::service_id(id).to_owned())
     }
@@ -145,8 +148,8 @@ impl EndpointCache {
     }
 }
 
-/// Returns the service. A removed service is reconstructed from its latest routable task, so that names and addresses
-/// keep working until its tasks have stopped.
+/// Returns the service. A removed service is reconstructed from its latest routable task, so that
+/// names and addresses keep working until its tasks have stopped.
 fn find_service<'a>(view: &'a View, service_id: &Id<Service>) -> Option<Cow<'a, Service>> {
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
@@ -201,7 +204,8 @@ pub(super) fn has_static_address(task: &Task) -> bool {
     task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
 }
 
-/// Keeps one backend per address. The predecessor of a task with a static address can reappear along with its node.
+/// Keeps one backend per address. The predecessor of a task with a static address can reappear
+/// along with its node.
 fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
     // The task that should run comes first and keeps the address.
     backends.sort_by_key(|backend| {
@@ -310,8 +314,9 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
     }
 }
 
-/// Returns the container's additional DNS names: its short ID and the hostname from the spec. The hostname reported by
-/// the node is ignored, because it would let the node claim any name on the network.
+/// Returns the container's additional DNS names: its short ID and the hostname from the spec. The
+/// hostname reported by the node is ignored, because it would let the node claim any name on the
+/// network.
 fn container_dns_names(view: &View, task: &Task) -> Vec<String> {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     let Some(container) = container else { return Vec::new() };
@@ -321,14 +326,15 @@ fn container_dns_names(view: &View, task: &Task) -> Vec<String> {
     names
 }
 
-/// Returns the short form of a container ID, or an empty string if `text` is not a full ID. Names such as `db` and
-/// `cafe` are also hexadecimal.
+/// Returns the short form of a container ID, or an empty string if `text` is not a full ID. Names
+/// such as `db` and `cafe` are also hexadecimal.
 fn short_id(text: &str) -> &str {
     let is_id = text.len() == CONTAINER_ID_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if is_id { id::short(text) } else { "" }
 }
 
-/// Returns the spec's hostname with templates expanded as on the node, or an empty string if it is unset.
+/// Returns the spec's hostname with templates expanded as on the node, or an empty string if it is
+/// unset.
 fn expanded_hostname(view: &View, task: &Task) -> String {
     let configured = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let configured = configured.map_or("", |container| container.hostname.as_str());
@@ -359,8 +365,9 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
     }
 }
 
-/// Returns whether the task is assigned and not terminal, so its address is valid. A task that is being shut down on a
-/// down node is not routable, so that clients fail immediately instead of timing out.
+/// Returns whether the task is assigned and not terminal, so its address is valid. A task that is
+/// being shut down on a down node is not routable, so that clients fail immediately instead of
+/// timing out.
 pub(super) fn is_routable(view: &View, task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&task.state())
         && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))
@@ -370,9 +377,9 @@ fn is_node_down(view: &View, task: &Task) -> bool {
     view.node_of(task).is_none_or(Node::is_down)
 }
 
-/// Returns whether the task accepts requests. A task being stopped becomes unready first, and its agent stops it
-/// afterwards. Tasks of a removed service remain ready while running, because they have no replacement and other
-/// stopping tasks may still need them.
+/// Returns whether the task accepts requests. A task being stopped becomes unready first, and its
+/// agent stops it afterwards. Tasks of a removed service remain ready while running, because they
+/// have no replacement and other stopping tasks may still need them.
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
     let is_stopping = task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
@@ -381,13 +388,14 @@ pub(super) fn is_ready(view: &View, task: &Task) -> bool {
         && !is_node_down(view, task)
 }
 
-/// Returns whether the task has a container. Includes stopping tasks, so that their names still resolve.
+/// Returns whether the task has a container. Includes stopping tasks, so that their names still
+/// resolve.
 fn has_container(view: &View, task: &Task) -> bool {
     (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
 }
 
-/// Returns whether the container has started and run its hooks, but is not yet healthy or listening. Clustered
-/// applications use this state for peer discovery.
+/// Returns whether the container has started and run its hooks, but is not yet healthy or
+/// listening. Clustered applications use this state for peer discovery.
 pub(super) fn is_starting(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Starting
         && task.status.as_ref().is_none_or(|status| !status.post_start_pending)

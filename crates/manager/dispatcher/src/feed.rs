@@ -1,4 +1,5 @@
-//! Notifies each session of the commits that affect its node. A single task serves all sessions and coalesces bursts of commits.
+//! Notifies each session of the commits that affect its node. A single task serves all sessions and
+//! coalesces bursts of commits.
 
 use std::sync::Arc;
 
@@ -66,8 +67,8 @@ async fn notify(shared: &Shared, changes: &Affected) {
         let _ = session.queue_changes(changes.scope_for(&view, &session.node_id));
     }
 
-    // Advance the caches so that they do not retain an old view and all of its tasks. If the lock is held, its holder
-    // has just advanced them.
+    // Advance the caches so that they do not retain an old view and all of its tasks. If the lock
+    // is held, its holder has just advanced them.
     if let Ok(mut cache) = shared.cache.try_lock() {
         let view = shared.store.view();
         cache.endpoints.advance(&view);

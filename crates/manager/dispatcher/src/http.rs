@@ -1,5 +1,5 @@
-//! Assignments of the HTTP proxy. They are identical for all nodes that run it, so they are computed once and updated from
-//! the difference between two views.
+//! Assignments of the HTTP proxy. They are identical for all nodes that run it, so they are
+//! computed once and updated from the difference between two views.
 
 mod service;
 

@@ -1,5 +1,6 @@
-//! Singleton leases, which bound how long a node may run singletons after its last heartbeat. Heartbeat responses renew
-//! the lease, and the orchestrator waits for it to expire before starting the singleton on another node.
+//! Singleton leases, which bound how long a node may run singletons after its last heartbeat.
+//! Heartbeat responses renew the lease, and the orchestrator waits for it to expire before starting
+//! the singleton on another node.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ pub(crate) fn is_needed(view: &View, node_id: &Id<Node>) -> bool {
     view.tasks_by_node(node_id).any(needs_lease)
 }
 
-/// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm leadership, because another
-/// leader may have marked the node down.
+/// Grants a lease in response to a heartbeat. Returns `None` if a quorum does not confirm
+/// leadership, because another leader may have marked the node down.
 pub(crate) async fn grant(managers: &Managers, node_id: &Id<Node>) -> Option<Duration> {
     match managers.read_barrier().await {
         Ok(()) => Some(LEASE_DURATION),

@@ -1,9 +1,9 @@
-//! The dispatcher, which serves the agents on all nodes. Agents open sessions, send heartbeats, receive assignments and
-//! report task status.
+//! The dispatcher, which serves the agents on all nodes. Agents open sessions, send heartbeats,
+//! receive assignments and report task status.
 //!
-//! The dispatcher performs no scheduling: it distributes the decisions of the orchestrator and records status reports.
-//! Sessions last for one leadership term. Agents that cannot reach a manager keep running their current assignments.
-//! Callers are identified by their certificates.
+//! The dispatcher performs no scheduling: it distributes the decisions of the orchestrator and
+//! records status reports. Sessions last for one leadership term. Agents that cannot reach a
+//! manager keep running their current assignments. Callers are identified by their certificates.
 #![forbid(unsafe_code)]
 
 mod affected;
@@ -78,12 +78,13 @@ pub use stream::node_assignments;
 /// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";
 
-/// Maximum wait for other nodes to stop routing traffic to a task. Agents time out earlier, so this limit only matters
-/// for calls whose agent has disconnected.
+/// Maximum wait for other nodes to stop routing traffic to a task. Agents time out earlier, so this
+/// limit only matters for calls whose agent has disconnected.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Maximum number of concurrent registrations. Each reads all nodes under the store's transaction lock, so thousands at
-/// once would occupy the runtime for longer than the commit timeout, and all of them would fail and retry.
+/// Maximum number of concurrent registrations. Each reads all nodes under the store's transaction
+/// lock, so thousands at once would occupy the runtime for longer than the commit timeout, and all
+/// of them would fail and retry.
 const MAX_CONCURRENT_REGISTRATIONS: usize = 128;
 
 /// Error that stops the dispatcher.
@@ -124,10 +125,12 @@ struct Shared {
     registrations: Semaphore,
     report_memory: status::ReportMemory,
     streams: TaskTracker,
-    /// Serializes assignment computation across nodes. If thousands of agents connect to a new leader simultaneously,
-    /// computing their assignments in parallel would starve Raft heartbeats, and this manager would lose leadership.
+    /// Serializes assignment computation across nodes. If thousands of agents connect to a new
+    /// leader simultaneously, computing their assignments in parallel would starve Raft heartbeats,
+    /// and this manager would lose leadership.
     cache: tokio::sync::Mutex<AssignmentCache>,
-    /// Separate from `cache`, because the feed must not queue behind the sessions. Views are read while it is locked.
+    /// Separate from `cache`, because the feed must not queue behind the sessions. Views are read
+    /// while it is locked.
     http: Mutex<http::HttpCache>,
 }
 
@@ -139,7 +142,8 @@ struct AssignmentCache {
 }
 
 impl Dispatcher {
-    /// Creates a dispatcher that stops when `leadership_lost` is canceled. [`Self::run`] must be running to serve requests.
+    /// Creates a dispatcher that stops when `leadership_lost` is canceled. [`Self::run`] must be
+    /// running to serve requests.
     pub fn new(store: Store, leadership_lost: CancellationToken) -> Dispatcher {
         Self::with_managers(store, Managers::Standalone, Clock::system(), leadership_lost)
     }
@@ -174,8 +178,8 @@ impl Dispatcher {
         Dispatcher { shared, reports: sender, receivers }
     }
 
-    /// Serves sessions and writes status reports until the term is over or the store fails permanently. All streams are
-    /// closed on return.
+    /// Serves sessions and writes status reports until the term is over or the store fails
+    /// permanently. All streams are closed on return.
     pub async fn run(self) -> Result<(), DispatchError> {
         let receivers = self.receivers.lock().take();
         let Receivers { events, mut reports } = receivers.ok_or(DispatchError::AlreadyRunning)?;
@@ -206,7 +210,8 @@ impl Dispatcher {
         self.shared.traffic.clone()
     }
 
-    /// Waits until the reachable HTTP proxies serve the stored ACME challenges. Returns whether at least one does.
+    /// Waits until the reachable HTTP proxies serve the stored ACME challenges. Returns whether at
+    /// least one does.
     pub async fn publish_challenges(&self) -> bool {
         challenges::publish_challenges(&self.shared).await
     }
@@ -276,7 +281,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let remote = request.remote_addr().map(|addr| addr.ip());
         let description = request.into_inner().description;
         let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
-        // Open the session first; otherwise the node could be marked down right after registering as ready.
+        // Open the session first; otherwise the node could be marked down right after registering
+        // as ready.
         let session =
             shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
         let registered = register::register(shared, &session, description.as_ref()).await;

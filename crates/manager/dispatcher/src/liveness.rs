@@ -1,4 +1,5 @@
-//! Node failure detection. A node that misses its heartbeats is marked down, after a grace period for discovering this leader.
+//! Node failure detection. A node that misses its heartbeats is marked down, after a grace period
+//! for discovering this leader.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -15,16 +16,19 @@ use super::{DispatchError, Shared};
 const DEFAULT_PERIOD: Duration = Duration::from_secs(1);
 /// Minimum heartbeat period. Shorter periods would overload managers with liveness checks.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
-/// Maximum heartbeat period. Longer periods would leave the tasks of a failed node unreplaced for too long.
+/// Maximum heartbeat period. Longer periods would leave the tasks of a failed node unreplaced for
+/// too long.
 const MAX_PERIOD: Duration = Duration::from_secs(300);
-/// Maximum heartbeats per second at the leader. The period increases for clusters above 1,000 nodes.
+/// Maximum heartbeats per second at the leader. The period increases for clusters above 1,000
+/// nodes.
 const MAX_HEARTBEATS_PER_SECOND: u32 = 1000;
 /// Number of missed heartbeats after which a node is marked down.
 const MAX_MISSED_HEARTBEATS: u32 = 4;
 /// Additional grace period for agents to discover a new leader.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
-/// Grace period for a node that closed its session. Its containers keep running, and a restarted daemon reconnects
-/// within this time even on a busy host. A failed host does not close its session.
+/// Grace period for a node that closed its session. Its containers keep running, and a restarted
+/// daemon reconnects within this time even on a busy host. A failed host does not close its
+/// session.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// Number of deadline checks per heartbeat period while a node is late. Otherwise, there is one.
 const CHECKS_PER_PERIOD: u32 = 4;
@@ -140,7 +144,8 @@ pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: Unix
     message.clone_into(&mut status.message);
 }
 
-/// Writes the new state for each node that still satisfies `still_applies`. Transient errors are retried in the next round.
+/// Writes the new state for each node that still satisfies `still_applies`. Transient errors are
+/// retried in the next round.
 pub(super) async fn update_states(
     shared: &Shared,
     nodes: &[IdBuf<Node>],

@@ -1,8 +1,8 @@
-//! Cluster-wide container logs. Clients subscribe on the leader, which requests logs from the relevant nodes over each
-//! agent's open stream and relays the published lines.
+//! Cluster-wide container logs. Clients subscribe on the leader, which requests logs from the
+//! relevant nodes over each agent's open stream and relays the published lines.
 //!
-//! Logs are not stored here. Logs that cannot be read are reported to the client as warnings, and an unresponsive node
-//! delays a subscription only briefly.
+//! Logs are not stored here. Logs that cannot be read are reported to the client as warnings, and
+//! an unresponsive node delays a subscription only briefly.
 
 mod broker;
 mod listener;

@@ -1,8 +1,9 @@
-//! Limits the rate of endpoint updates while many tasks start or stop. Each update sends all tasks of a service
-//! to every node on its networks, so one update per task would cost the square of the number of tasks on each node.
+//! Limits the rate of endpoint updates while many tasks start or stop. Each update sends all tasks
+//! of a service to every node on its networks, so one update per task would cost the square of the
+//! number of tasks on each node.
 //!
-//! Only progress is delayed. New addresses, withdrawn backends, and the first ready task and last change of a service
-//! are sent immediately, together with everything that was delayed.
+//! Only progress is delayed. New addresses, withdrawn backends, and the first ready task and last
+//! change of a service are sent immediately, together with everything that was delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -62,7 +63,8 @@ impl Pacer {
         }
     }
 
-    /// Records the state of a changed service. Returns whether its update can wait for further changes.
+    /// Records the state of a changed service. Returns whether its update can wait for further
+    /// changes.
     fn observe(&mut self, view: &View, id: &Id<Service>) -> bool {
         let in_transition = view.tasks_by_service(id).any(|task| is_in_transition(view, task));
         if in_transition && view.tasks_by_service(id).any(|task| is_ready(view, task)) {

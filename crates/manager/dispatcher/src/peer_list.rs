@@ -1,5 +1,5 @@
-//! The peer list sent to nodes. It is identical for all nodes and encoded once, because per-node encoding is quadratic
-//! and would dominate the leader's load in large clusters.
+//! The peer list sent to nodes. It is identical for all nodes and encoded once, because per-node
+//! encoding is quadratic and would dominate the leader's load in large clusters.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,7 +12,8 @@ use swarm_api::{Assignment, AssignmentChange, Node, PeerAssignment};
 use swarm_raft_store::View;
 use swarm_rpc::{AssignmentsMessage, ManagerPeer};
 
-/// Peers in one view, ordered by their last change. Removed nodes remain as tombstones; there are few per term.
+/// Peers in one view, ordered by their last change. Removed nodes remain as tombstones; there are
+/// few per term.
 #[derive(Debug, Default)]
 pub(crate) struct PeerList {
     view: View,
@@ -89,7 +90,8 @@ impl PeerList {
         self.last_change_by_node.get(node_id).is_some_and(|last| *last > after)
     }
 
-    /// Returns the encoded changes after number `after`, for [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.
+    /// Returns the encoded changes after number `after`, for
+    /// [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.
     pub(crate) fn changes_since(&mut self, after: u64) -> Bytes {
         if self.cached.after != after || self.cached.until != self.last_change {
             // Concatenated protobuf messages decode as one message containing all changes.
@@ -117,7 +119,8 @@ fn manager_peer(node: &Node) -> Option<ManagerPeer> {
     Some(ManagerPeer { node_id: node.id.clone(), addr })
 }
 
-/// Returns the node's peer entry, or `None` if it has not reported a description and so has no address.
+/// Returns the node's peer entry, or `None` if it has not reported a description and so has no
+/// address.
 fn peer_assignment(node: &Node) -> Option<PeerAssignment> {
     let description = node.description.as_ref()?;
     Some(PeerAssignment {

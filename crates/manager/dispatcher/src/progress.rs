@@ -1,9 +1,11 @@
-//! Tracks which changes a node has applied. Each change is sent in a versioned message, and the node acknowledges the
-//! version once its networks are configured accordingly. A change is settled once its message is acknowledged.
+//! Tracks which changes a node has applied. Each change is sent in a versioned message, and the
+//! node acknowledges the version once its networks are configured accordingly. A change is settled
+//! once its message is acknowledged.
 
 use std::collections::VecDeque;
 
-/// Maximum number of unacknowledged messages that are tracked individually. A node may never acknowledge any.
+/// Maximum number of unacknowledged messages that are tracked individually. A node may never
+/// acknowledge any.
 const MAX_TRACKED_MESSAGES: usize = 64;
 
 /// Progress of one session. Change numbers and message versions increase monotonically.
@@ -46,7 +48,8 @@ impl Progress {
         self.sent.push_back(SentMessage { version: self.version, change_count });
     }
 
-    /// Records that the node applied `version`. Returns the number of settled changes if it advanced.
+    /// Records that the node applied `version`. Returns the number of settled changes if it
+    /// advanced.
     pub(super) fn record_applied(&mut self, version: u64) -> Option<u64> {
         // Ignore versions that were never sent.
         self.applied_version = self.applied_version.max(version.min(self.version));

@@ -17,8 +17,9 @@ use super::session::Session;
 use super::validate_node;
 use super::validate_node::AddressConflict;
 
-/// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting to a new leader
-/// causes no commits. A node with an address conflict is marked down and receives an error.
+/// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting
+/// to a new leader causes no commits. A node with an address conflict is marked down and receives
+/// an error.
 pub(super) async fn register(
     shared: &Shared,
     session: &Session,
@@ -90,8 +91,9 @@ enum Registration {
     Replaced(IdBuf<Node>),
 }
 
-/// Returns whether the registering node wins an address conflict. The node that connects from the address wins.
-/// Otherwise the existing node wins, unless it is disconnected and its host has rejoined as the new node.
+/// Returns whether the registering node wins an address conflict. The node that connects from the
+/// address wins. Otherwise the existing node wins, unless it is disconnected and its host has
+/// rejoined as the new node.
 fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
     let other_remote =
         shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote_addr());
@@ -186,8 +188,8 @@ const MAX_PROXY_ERROR_LEN: usize = 400;
 /// Minimum prefix length of a host route. Wider routes would leave no address space for networks.
 const MIN_ROUTE_PREFIX_LEN: u8 = 8;
 
-/// Truncates lists and drops invalid routes. A newly started daemon has not loaded its keys yet, so the stored keys are
-/// preserved to prevent another node from claiming them.
+/// Truncates lists and drops invalid routes. A newly started daemon has not loaded its keys yet, so
+/// the stored keys are preserved to prevent another node from claiming them.
 fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescription {
     let mut sanitized =
         NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
@@ -223,8 +225,8 @@ const MIN_SKEW_MS: i64 = 2_000;
 /// Minimum change in milliseconds before the recorded skew is updated.
 const SKEW_STEP_MS: u64 = 1_000;
 
-/// Stores changes reported in a heartbeat, such as hostname, resources, certificates, keys or clock skew. Writes are
-/// limited to one per second per session.
+/// Stores changes reported in a heartbeat, such as hostname, resources, certificates, keys or clock
+/// skew. Writes are limited to one per second per session.
 pub(super) async fn record_heartbeat(
     shared: &Shared,
     session: &Session,
@@ -259,7 +261,8 @@ pub(super) async fn record_heartbeat(
         .await
 }
 
-/// Returns the node with the heartbeat's changes applied, or `None` if the node is unchanged or was removed.
+/// Returns the node with the heartbeat's changes applied, or `None` if the node is unchanged or was
+/// removed.
 fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Option<Node> {
     let node = view.get::<Node>(&session.node_id)?;
     let mut updated = node.clone();

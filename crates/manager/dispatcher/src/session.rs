@@ -1,5 +1,5 @@
-//! Agent sessions: registrations, liveness deadlines and pending changes. This state exists only on the current leader;
-//! a new leader starts empty and waits for agents to reconnect.
+//! Agent sessions: registrations, liveness deadlines and pending changes. This state exists only on
+//! the current leader; a new leader starts empty and waits for agents to reconnect.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -46,7 +46,8 @@ pub(super) struct Session {
     last_write: Mutex<Option<Instant>>,
     /// Limits the writes that wake services.
     wake_limiter: Mutex<RateLimiter<SystemTime>>,
-    /// Whether the node has closed its stream, in which case its host may have rejoined as another node.
+    /// Whether the node has closed its stream, in which case its host may have rejoined as another
+    /// node.
     disconnected: AtomicBool,
     /// Cancels the node's current assignments stream.
     assignments_stream: Mutex<CancellationToken>,
@@ -83,8 +84,8 @@ impl Session {
         if self.disconnected.load(Ordering::Relaxed) { None } else { self.remote_addr }
     }
 
-    /// Cancels the previous assignments stream and returns the token for a new one. Only one stream may exist, because
-    /// each tracks the full assignment set and each change is delivered once.
+    /// Cancels the previous assignments stream and returns the token for a new one. Only one stream
+    /// may exist, because each tracks the full assignment set and each change is delivered once.
     pub(super) fn replace_stream(&self) -> CancellationToken {
         let next = CancellationToken::new();
         let previous = std::mem::replace(&mut *self.assignments_stream.lock(), next.clone());
@@ -92,7 +93,8 @@ impl Session {
         next
     }
 
-    /// Queues `scope` for recomputation. Returns the change number to pass to [`Self::wait_settled`].
+    /// Queues `scope` for recomputation. Returns the change number to pass to
+    /// [`Self::wait_settled`].
     pub(super) fn queue_changes(&self, scope: Scope) -> u64 {
         let mut pending = self.pending.lock();
         if !scope.is_empty() {
@@ -110,9 +112,9 @@ impl Session {
         (std::mem::take(&mut pending.scope), pending.progress.change_count())
     }
 
-    /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have hundreds of tasks, so
-    /// `compute` is called only after its singletons change. Any view read by `compute` includes the changes passed to
-    /// [`Self::queue_changes`].
+    /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have
+    /// hundreds of tasks, so `compute` is called only after its singletons change. Any view read by
+    /// `compute` includes the changes passed to [`Self::queue_changes`].
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singleton_changes;
         let cached = *self.lease_cache.lock();
@@ -264,7 +266,8 @@ impl Sessions {
         self.by_node.lock().contains_key(node_id)
     }
 
-    /// Closes a session. Returns whether it was the node's current session; a newer session is not affected.
+    /// Closes a session. Returns whether it was the node's current session; a newer session is not
+    /// affected.
     pub(super) fn close(&self, session: &Session) -> bool {
         session.closed.cancel();
         let mut by_node = self.by_node.lock();

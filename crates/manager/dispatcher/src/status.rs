@@ -1,5 +1,5 @@
-//! Task status reports from agents. Reports are batched briefly, written in as few transactions as their size allows,
-//! and acknowledged after commit.
+//! Task status reports from agents. Reports are batched briefly, written in as few transactions as
+//! their size allows, and acknowledged after commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{DispatchError, Shared};
 
-/// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader is written at once.
+/// Minimum interval between batches, so that one commit covers a burst. A report to an idle leader
+/// is written at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of updates per batch.
 const MAX_BATCH_UPDATES: usize = 20_000;
-/// Capacity of the report queue. Agents wait when it is full. A batch that contains the reports of all nodes updates
-/// adjacent tasks, and therefore copies far fewer pages of the store per task.
+/// Capacity of the report queue. Agents wait when it is full. A batch that contains the reports of
+/// all nodes updates adjacent tasks, and therefore copies far fewer pages of the store per task.
 pub(super) const REPORT_QUEUE_CAPACITY: usize = 8192;
 
 /// Maximum total size of the queued reports in bytes.
@@ -99,7 +100,8 @@ pub(super) async fn write_reports(
 async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
     let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (&*r.node_id, u)));
     let mut updates: Vec<_> = updates.collect();
-    // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's updates remain in order.
+    // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's
+    // updates remain in order.
     updates.sort_by(|(_, a), (_, b)| a.task_id.cmp(&b.task_id));
     record_task_statuses(&shared.store, &shared.clock, &updates).await
 }

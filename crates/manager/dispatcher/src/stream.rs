@@ -1,5 +1,6 @@
-//! The session and assignments streams. Each runs in a separate task that reads the latest view when a change affects
-//! the node, so a slow agent receives fewer messages and does not delay other agents.
+//! The session and assignments streams. Each runs in a separate task that reads the latest view
+//! when a change affects the node, so a slow agent receives fewer messages and does not delay other
+//! agents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use super::{AssignmentCache, SESSION_INVALID, Shared};
 /// Number of messages buffered per agent. A larger buffer would only hold stale messages.
 pub(super) const BUFFER_SIZE: usize = 4;
 
-/// Sends the session message initially and on every change, until the session closes or the agent disconnects.
+/// Sends the session message initially and on every change, until the session closes or the agent
+/// disconnects.
 pub(super) async fn stream_session(
     shared: Arc<Shared>,
     session: Arc<Session>,
@@ -74,7 +76,8 @@ enum SendOutcome {
     SessionClosed,
 }
 
-/// Sends a message, waiting for buffer space. Returns early if the session closes, so a stuck agent cannot block it.
+/// Sends a message, waiting for buffer space. Returns early if the session closes, so a stuck agent
+/// cannot block it.
 async fn send_unless_closed<T>(
     session: &Session,
     sender: &mpsc::Sender<Result<T, Status>>,
@@ -94,8 +97,8 @@ fn send_final_error<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status)
     let _ = sender.try_send(Err(status));
 }
 
-/// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within one heartbeat
-/// period, and down only after its session deadline.
+/// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within
+/// one heartbeat period, and down only after its session deadline.
 async fn handle_disconnect(shared: &Shared, session: &Session) {
     session.mark_disconnected(RESTART_GRACE);
     tokio::select! {
@@ -112,7 +115,8 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
     }
 }
 
-/// Sends the complete assignment set, then incremental updates, until the session closes or the agent disconnects.
+/// Sends the complete assignment set, then incremental updates, until the session closes or the
+/// agent disconnects.
 pub(super) async fn stream_assignments(
     shared: Arc<Shared>,
     session: Arc<Session>,
@@ -176,7 +180,8 @@ async fn incremental_messages(
     peers.advance(&view);
     let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
 
-    // If the node joined or left a network, its endpoints and peer addresses change too, so recompute all assignments.
+    // If the node joined or left a network, its endpoints and peer addresses change too, so
+    // recompute all assignments.
     if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);

@@ -1,7 +1,8 @@
-//! Batches new tasks during a deployment to many nodes. A commit assigns about one task to each node, and a
-//! message and its status report cost the leader more than the task itself.
+//! Batches new tasks during a deployment to many nodes. A commit assigns about one task to each
+//! node, and a message and its status report cost the leader more than the task itself.
 //!
-//! The first tasks of a deployment, tasks with dependencies, and changes to assigned tasks are never delayed.
+//! The first tasks of a deployment, tasks with dependencies, and changes to assigned tasks are
+//! never delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

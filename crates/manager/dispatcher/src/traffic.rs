@@ -1,7 +1,7 @@
 //! HTTP traffic of services, reported by the nodes' proxies with heartbeats.
 //!
-//! The data is held only in the leader's memory, so all counts start at zero in each term. Reports are untrusted: their
-//! size is limited, sums saturate, and only routed services have records.
+//! The data is held only in the leader's memory, so all counts start at zero in each term. Reports
+//! are untrusted: their size is limited, sums saturate, and only routed services have records.
 
 mod canary_record;
 mod counts;
@@ -29,7 +29,8 @@ use crate::http_settings::is_proxy_node;
 const MAX_REPORT_ENTRIES: usize = 20_000;
 /// Period over which rates are averaged, unless heartbeats are less frequent than by default.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(10);
-/// Minimum number of heartbeat periods in the rate window. One report more or less then changes a rate by at most 10%.
+/// Minimum number of heartbeat periods in the rate window. One report more or less then changes a
+/// rate by at most 10%.
 const MIN_REPORTS_PER_WINDOW: u32 = 10;
 /// Interval at which the records of removed objects are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
@@ -65,7 +66,8 @@ struct Records {
 #[derive(Debug)]
 struct NodeRecord {
     session_id: String,
-    /// Times of the first and last report of the session. A report may have been lost between two sessions.
+    /// Times of the first and last report of the session. A report may have been lost between two
+    /// sessions.
     reported: Coverage,
     /// Requests in progress at the last report, by service ID.
     active: HashMap<IdBuf<Service>, u64>,
@@ -105,7 +107,8 @@ impl TrafficRecords {
         records.prune(view, now);
     }
 
-    /// Returns the requests that each node has reported in this term for a step of the service's canary release.
+    /// Returns the requests that each node has reported in this term for a step of the service's
+    /// canary release.
     pub fn canary_counts(&self, service_id: &Id<Service>, step: StepId) -> Vec<VersionCounts> {
         let records = self.0.lock();
         records.services.get(service_id).map(|r| r.canary.counts(step)).unwrap_or_default()
@@ -118,7 +121,8 @@ impl TrafficRecords {
         }
     }
 
-    /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
+    /// Returns the current rates by service ID. Services that have had no traffic in this term are
+    /// omitted.
     pub fn rates(&self) -> BTreeMap<IdBuf<Service>, TrafficRate> {
         let records = self.0.lock();
         let now = Instant::now();
@@ -135,7 +139,8 @@ impl TrafficRecords {
         rates
     }
 
-    /// Returns whether every proxy has reported throughout the period over which [`Self::rates`] are averaged.
+    /// Returns whether every proxy has reported throughout the period over which [`Self::rates`]
+    /// are averaged.
     pub fn has_all_rates(&self, view: &View) -> bool {
         let window = self.0.lock().rate_window;
         let max_delay = window / MIN_REPORTS_PER_WINDOW * 2;
@@ -156,8 +161,8 @@ impl TrafficRecords {
         self.0.lock().services.get(service_id)?.active_at
     }
 
-    /// Returns the interval in which the absence of reported traffic means that there was none, or `None` if a proxy has
-    /// not reported yet. Nodes that are down are not considered.
+    /// Returns the interval in which the absence of reported traffic means that there was none, or
+    /// `None` if a proxy has not reported yet. Nodes that are down are not considered.
     pub fn coverage(&self, view: &View) -> Option<Coverage> {
         let proxies: Vec<&Node> = view
             .all::<Node>()

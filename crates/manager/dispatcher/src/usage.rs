@@ -1,5 +1,6 @@
-//! Resource usage of nodes, services and tasks, reported with heartbeats. The data is held only in the leader's memory:
-//! a new leader has current values within seconds, but no history from before its election.
+//! Resource usage of nodes, services and tasks, reported with heartbeats. The data is held only in
+//! the leader's memory: a new leader has current values within seconds, but no history from before
+//! its election.
 
 mod history;
 
@@ -25,7 +26,8 @@ const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SAMPLES_PER_SECOND: u32 = 20_000;
 /// Number of sampling intervals after which a node's report expires.
 const EXPIRY_INTERVALS: u32 = 3;
-/// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects have only current values.
+/// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects
+/// have only current values.
 const MAX_HISTORIES: usize = 5_000;
 
 /// Returns the sampling interval for nodes.
@@ -258,7 +260,8 @@ mod tests {
         UnixTime::EPOCH + Duration::from_secs(seconds)
     }
 
-    /// Returns a store with service `web`, its tasks `t1` and `t2` on node `n`, and its task `other` on another node.
+    /// Returns a store with service `web`, its tasks `t1` and `t2` on node `n`, and its task
+    /// `other` on another node.
     fn store() -> Store {
         let store = Store::standalone();
         let result = store.transact(UnixTime::EPOCH, |tx| {

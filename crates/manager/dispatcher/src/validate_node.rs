@@ -1,5 +1,6 @@
-//! Validates node descriptions: size, numeric ranges, and conflicts with other nodes' addresses. Container traffic is
-//! sent to the address that a node reports, so a false address could hijack another node's traffic.
+//! Validates node descriptions: size, numeric ranges, and conflicts with other nodes' addresses.
+//! Container traffic is sent to the address that a node reports, so a false address could hijack
+//! another node's traffic.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -12,19 +13,22 @@ use swarm_api::time::UnixTime;
 use swarm_api::{Node, NodeDescription, Resources, TunnelKey, name};
 use swarm_raft_store::View;
 
-/// Maximum encoded size of a description in bytes, mostly labels and resources. Every manager stores all descriptions.
+/// Maximum encoded size of a description in bytes, mostly labels and resources. Every manager
+/// stores all descriptions.
 const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
 /// Time for which an unreachable node keeps its addresses. Long enough for a host to reboot.
 const ADDRESS_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// Maximum encoded size in bytes of a heartbeat field, such as root CA digests or disk status.
 const MAX_HEARTBEAT_FIELD_BYTES: usize = 4 << 10;
-/// Maximum number of WireGuard keys per node. Covers the current, previous and next keys during rotation.
+/// Maximum number of WireGuard keys per node. Covers the current, previous and next keys during
+/// rotation.
 const MAX_TUNNEL_KEYS: usize = 4;
 /// Size of a WireGuard key in bytes.
 const TUNNEL_KEY_BYTES: usize = 32;
 /// Maximum length of an OS or architecture name, in bytes.
 const MAX_PLATFORM_LEN: usize = 32;
-/// Upper bound for CPU capacity. This and the following bounds exceed any real host and keep cluster-wide sums from overflowing.
+/// Upper bound for CPU capacity. This and the following bounds exceed any real host and keep
+/// cluster-wide sums from overflowing.
 const MAX_NANO_CPUS: i64 = 1_000_000 * 1_000_000_000;
 const MAX_MEMORY_BYTES: i64 = 1 << 50;
 const MAX_RESOURCE_COUNT: i64 = 1_000_000_000;
@@ -72,14 +76,14 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
     }
 }
 
-/// Returns whether `text` is a valid OS or architecture name. Dots are not allowed, because hostname templates can put
-/// these names into DNS names.
+/// Returns whether `text` is a valid OS or architecture name. Dots are not allowed, because
+/// hostname templates can put these names into DNS names.
 fn is_platform_name(text: &str) -> bool {
     text.len() <= MAX_PLATFORM_LEN && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Returns whether `addr` is a unicast address. Tunnels support only IPv4; a node with any other address would prevent
-/// its peers from setting up their shared networks.
+/// Returns whether `addr` is a unicast address. Tunnels support only IPv4; a node with any other
+/// address would prevent its peers from setting up their shared networks.
 fn is_unicast(addr: Ipv4Addr) -> bool {
     !addr.is_unspecified() && !addr.is_multicast() && !addr.is_broadcast()
 }
@@ -111,7 +115,8 @@ pub(super) fn is_within_size_limit(field: &impl Message) -> bool {
     field.encoded_len() <= MAX_HEARTBEAT_FIELD_BYTES
 }
 
-/// Rejects too many or malformed WireGuard keys. Every other node receives them and keeps state for each.
+/// Rejects too many or malformed WireGuard keys. Every other node receives them and keeps state for
+/// each.
 fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
     if keys.len() <= MAX_TUNNEL_KEYS
         && keys.iter().all(|key| key.public_key.len() == TUNNEL_KEY_BYTES)
@@ -124,8 +129,8 @@ fn check_keys(keys: &[TunnelKey]) -> Result<(), ApiError> {
     )))
 }
 
-/// Rejects keys announced by another node, which would redirect that node's encrypted traffic. A host that rejoins from
-/// the same address may reuse its previous keys.
+/// Rejects keys announced by another node, which would redirect that node's encrypted traffic. A
+/// host that rejoins from the same address may reuse its previous keys.
 pub(super) fn check_key_ownership(
     view: &View,
     node: &Node,
@@ -174,8 +179,8 @@ pub(super) struct AddressConflict {
 }
 
 impl AddressConflict {
-    /// Finds a node that already has an address in `description`. `node` is the registering node and `remote_ip` its
-    /// source address.
+    /// Finds a node that already has an address in `description`. `node` is the registering node
+    /// and `remote_ip` its source address.
     pub(super) fn find(
         view: &View,
         node: &Node,
@@ -187,7 +192,8 @@ impl AddressConflict {
             stored.data_path_addr == description.data_path_addr
                 && stored.listen_addr == description.listen_addr
         });
-        // Skip addresses that were already validated, because thousands of nodes may reconnect to a new leader simultaneously.
+        // Skip addresses that were already validated, because thousands of nodes may reconnect to a
+        // new leader simultaneously.
         if node.is_ready() && is_unchanged {
             return None;
         }

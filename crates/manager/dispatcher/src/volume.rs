@@ -7,8 +7,8 @@ use swarm_identity::backup_target;
 use swarm_raft_store::View;
 use swarm_spec::backup;
 
-/// Returns the assignment for one of the volume's nodes. Only the node that performs a backup, restore or verification
-/// receives the repository.
+/// Returns the assignment for one of the volume's nodes. Only the node that performs a backup,
+/// restore or verification receives the repository.
 pub(super) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> VolumeAssignment {
     let operation = volume.operation.as_ref().filter(|operation| operation.node_id() == node_id);
     let repository = operation.and_then(|operation| {
@@ -23,7 +23,8 @@ pub(super) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> Vo
     VolumeAssignment { volume: Some(assigned_fields(volume)), repository }
 }
 
-/// Returns the volume without the fields that only record results, so that their changes are not sent to nodes.
+/// Returns the volume without the fields that only record results, so that their changes are not
+/// sent to nodes.
 pub(super) fn assigned_fields(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: None, history: Vec::new(), backup: None, ..volume.clone() };
     if let Some(operation) = &mut volume.operation {

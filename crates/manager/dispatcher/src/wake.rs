@@ -9,7 +9,8 @@ use super::Shared;
 use super::session::Session;
 use crate::http_settings::is_proxy_node;
 
-/// Wakes the service unless it has replicas. Returns after the commit, without waiting for the task.
+/// Wakes the service unless it has replicas. Returns after the commit, without waiting for the
+/// task.
 pub(super) async fn wake_service(
     shared: &Shared,
     session: &Session,

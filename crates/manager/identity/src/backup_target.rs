@@ -4,7 +4,8 @@ use swarm_access::error::ApiError;
 use swarm_api::{BackupCredentials, BackupRepository, BackupTarget};
 use swarm_raft_store::View;
 
-/// Returns the credentials of a target, with the password from which those of its repositories are derived.
+/// Returns the credentials of a target, with the password from which those of its repositories are
+/// derived.
 pub fn stored_credentials<'v>(
     view: &'v View,
     name: &str,
@@ -14,7 +15,8 @@ pub fn stored_credentials<'v>(
         .ok_or_else(|| ApiError::Internal(format!("backup target {name} has no credentials")))
 }
 
-/// Returns the repository at `path` within a target, with the password derived for it. Fails if the target does not exist.
+/// Returns the repository at `path` within a target, with the password derived for it. Fails if the
+/// target does not exist.
 pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
     let BackupTarget { url, region, ca_pem, .. } = find(view, target)?.clone();
     let stored = stored_credentials(view, target)?;

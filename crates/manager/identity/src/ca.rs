@@ -1,9 +1,9 @@
-//! The node CA service. Returns the root CA certificate to any caller, issues node certificates to holders of a join
-//! token, and renews existing certificates. A node with an expired certificate proves possession of its key instead
-//! (`ca::recovery`).
+//! The node CA service. Returns the root CA certificate to any caller, issues node certificates to
+//! holders of a join token, and renews existing certificates. A node with an expired certificate
+//! proves possession of its key instead (`ca::recovery`).
 //!
-//! Issuing the first certificate creates the node object. The node ID is derived from the CSR, so a retried join yields
-//! the same node. Renewed certificates carry the node's current role.
+//! Issuing the first certificate creates the node object. The node ID is derived from the CSR, so a
+//! retried join yields the same node. Renewed certificates carry the node's current role.
 
 use std::time::{Duration, SystemTime};
 
@@ -56,8 +56,9 @@ impl NodeCa {
         Self { store, clock, failure_limit: Mutex::default(), join_limiter: Mutex::default() }
     }
 
-    /// Signs the certificate and creates the node object in one transaction, unless an earlier attempt already created
-    /// it. A concurrent root CA rotation therefore cannot leave an orphaned node.
+    /// Signs the certificate and creates the node object in one transaction, unless an earlier
+    /// attempt already created it. A concurrent root CA rotation therefore cannot leave an orphaned
+    /// node.
     async fn issue_for_join(
         &self,
         request: IssueCertificateRequest,
@@ -79,7 +80,8 @@ impl NodeCa {
 
         if self.store.view().get::<Node>(&node_id).is_none() {
             self.check_join_limits(now)?;
-            // Anonymous calls are audited only if an object name is set, so the join rate limit also bounds these audit events.
+            // Anonymous calls are audited only if an object name is set, so the join rate limit
+            // also bounds these audit events.
             audit_object.set(format!("node {}", request.hostname));
         }
 

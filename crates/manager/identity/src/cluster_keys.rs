@@ -1,5 +1,5 @@
-//! Synchronizes the keys on a manager's disk with the cluster object. Each manager saves the keys when they change and
-//! re-encrypts the store when the data key epoch increases.
+//! Synchronizes the keys on a manager's disk with the cluster object. Each manager saves the keys
+//! when they change and re-encrypts the store when the data key epoch increases.
 //!
 //! This module performs no file I/O; it delegates to [`KeyStore`] and [`EncryptedStore`].
 
@@ -26,7 +26,8 @@ pub type DataKey = Zeroizing<[u8; DATA_KEY_BYTES]>;
 /// Desired state of the keys on a manager's disk.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ManagerKeys {
-    /// Version of the source cluster object. Older versions are ignored after a newer one is written.
+    /// Version of the source cluster object. Older versions are ignored after a newer one is
+    /// written.
     pub version: u64,
     /// Key that wraps the manager's keys. `None` if autolock is disabled.
     pub unlock_key: Option<UnlockKey>,
@@ -66,8 +67,8 @@ pub trait KeyStore: Send + Sync + 'static {
     /// Durably rewraps the manager's files with `keys`. Blocking; retried on error.
     fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError>;
 
-    /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an interrupted rotation.
-    /// The key is persisted alongside the old one before returning. Blocking.
+    /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an
+    /// interrupted rotation. The key is persisted alongside the old one before returning. Blocking.
     fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError>;
 
     /// Deletes all data keys except the latest. Blocking.

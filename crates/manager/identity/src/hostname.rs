@@ -1,9 +1,10 @@
-//! Hostname conflict resolution. Cloned machines often share a hostname, and a compromised node could claim another
-//! node's hostname to obtain the tasks and secrets pinned to that node.
+//! Hostname conflict resolution. Cloned machines often share a hostname, and a compromised node
+//! could claim another node's hostname to obtain the tasks and secrets pinned to that node.
 //!
-//! The first node owns a hostname until it is removed; ownership then passes to the next node that joined with that
-//! hostname. A host that leaves and rejoins regains its hostname immediately, because it connects from the same address.
-//! A node that is renamed after joining can never claim the hostname of an existing or removed node.
+//! The first node owns a hostname until it is removed; ownership then passes to the next node that
+//! joined with that hostname. A host that leaves and rejoins regains its hostname immediately,
+//! because it connects from the same address. A node that is renamed after joining can never claim
+//! the hostname of an existing or removed node.
 
 use std::net::IpAddr;
 
@@ -11,10 +12,11 @@ use swarm_api::id::Id;
 use swarm_api::{Node, name};
 use swarm_raft_store::{StoreError, Transaction, View};
 
-/// Claims the hostname of `updated`, or sets its conflict flag if the hostname is unavailable. `stored` is the node's
-/// previous state and `remote_ip` is its source address.
+/// Claims the hostname of `updated`, or sets its conflict flag if the hostname is unavailable.
+/// `stored` is the node's previous state and `remote_ip` is its source address.
 ///
-/// Returns the nodes that the same host registered earlier. They lose the hostname, and the caller must store them.
+/// Returns the nodes that the same host registered earlier. They lose the hostname, and the caller
+/// must store them.
 pub fn claim(
     view: &View,
     stored: &Node,
@@ -49,7 +51,8 @@ pub fn claim(
     displaced
 }
 
-/// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the same hostname.
+/// Transfers the hostname of a removed or renamed `node` to the oldest node that joined with the
+/// same hostname.
 pub fn release(tx: &mut Transaction, node: &Node) -> Result<(), StoreError> {
     let hostname = node.hostname();
     if node.has_hostname_conflict() || other_owners(tx.view(), node.id(), hostname).next().is_some()
@@ -83,16 +86,17 @@ fn other_owners<'v>(
     })
 }
 
-/// Returns whether the hostname could be mistaken for another node's: it has trailing whitespace or dots, contains
-/// invisible characters, or is another node's ID.
+/// Returns whether the hostname could be mistaken for another node's: it has trailing whitespace or
+/// dots, contains invisible characters, or is another node's ID.
 fn is_confusable(view: &View, node: &Node) -> bool {
     let hostname = node.hostname();
     let is_valid = name::validate_container_hostname(hostname).is_ok() && !hostname.ends_with('.');
     let is_id =
         view.get::<Node>(Id::new(&hostname.to_ascii_lowercase())).is_some_and(|n| n.id != node.id);
 
-    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could rename itself to capture
-    // another node's short ID. The join hostname is exempt because it may match a prefix by chance.
+    // Users abbreviate IDs, and a hostname takes precedence over an ID prefix, so a node could
+    // rename itself to capture another node's short ID. The join hostname is exempt because it may
+    // match a prefix by chance.
     let is_id_prefix = node.is_renamed()
         && view.all::<Node>().any(|other| other.id != node.id && other.id.starts_with(hostname));
 

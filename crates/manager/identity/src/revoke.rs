@@ -1,5 +1,5 @@
-//! Closes the connections of removed nodes and demoted managers. RPCs are authorized only when they start, so existing
-//! streams must be terminated explicitly.
+//! Closes the connections of removed nodes and demoted managers. RPCs are authorized only when they
+//! start, so existing streams must be terminated explicitly.
 //!
 //! Runs on every manager, because each accepts its own connections.
 

@@ -1,10 +1,11 @@
-//! Online root CA rotation. Once a rotation starts, certificates are issued by the new root CA, which is cross-signed by
-//! the old one, and every node is configured to trust both. Each node then renews its certificate. When all nodes report
-//! a certificate from the new root CA, it replaces the old one and the join tokens are regenerated, because they contain
-//! the root CA digest.
+//! Online root CA rotation. Once a rotation starts, certificates are issued by the new root CA,
+//! which is cross-signed by the old one, and every node is configured to trust both. Each node then
+//! renews its certificate. When all nodes report a certificate from the new root CA, it replaces
+//! the old one and the join tokens are regenerated, because they contain the root CA digest.
 //!
-//! A rotation waits for nodes that are down, which would otherwise be untrusted on their return; removing them unblocks
-//! it. A second rotation supersedes an unfinished one, and rotating back to the current root CA cancels it.
+//! A rotation waits for nodes that are down, which would otherwise be untrusted on their return;
+//! removing them unblocks it. A second rotation supersedes an unfinished one, and rotating back to
+//! the current root CA cancels it.
 
 use std::time::SystemTime;
 
@@ -19,19 +20,20 @@ use swarm_raft_store::{Change, Store, View};
 #[cfg(test)]
 mod tests;
 
-/// Maximum number of cross-signed certificates retained for Docker API clients that still trust a previous root CA.
+/// Maximum number of cross-signed certificates retained for Docker API clients that still trust a
+/// previous root CA.
 const MAX_CROSS_SIGNED: usize = 8;
 
-/// Starts a rotation to `new_root`. If `new_root` has the key of the current root CA, cancels the rotation in progress,
-/// or fails if there is none.
+/// Starts a rotation to `new_root`. If `new_root` has the key of the current root CA, cancels the
+/// rotation in progress, or fails if there is none.
 pub fn start(cluster: &mut Cluster, new_root: &Root, now: SystemTime) -> Result<(), ApiError> {
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let current =
         Root::from_pem(&root_ca.certificate_pem, Some(&root_ca.key_pem)).map_err(internal_error)?;
 
     if current.has_same_key(new_root) {
-        // Canceling is safe because every node still trusts the current root CA. Nodes that already have a certificate
-        // from the abandoned root CA renew it again.
+        // Canceling is safe because every node still trusts the current root CA. Nodes that already
+        // have a certificate from the abandoned root CA renew it again.
         return match root_ca.rotation.take() {
             Some(_) => Ok(()),
             None => Err(ApiError::Invalid(
@@ -67,7 +69,8 @@ fn is_complete(view: &View) -> Option<bool> {
     Some(view.all::<Node>().all(|node| uses_root(node, &rotation.digest)))
 }
 
-/// Returns whether the node reports that it trusts the root CA with `root_digest` and holds a certificate issued by it.
+/// Returns whether the node reports that it trusts the root CA with `root_digest` and holds a
+/// certificate issued by it.
 fn uses_root(node: &Node, root_digest: &str) -> bool {
     let tls = node.description.as_ref().and_then(|description| description.tls.as_ref());
     tls.is_some_and(|tls| {

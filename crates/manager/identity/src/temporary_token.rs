@@ -1,4 +1,5 @@
-//! Temporary join tokens, which expire and can be limited to one node. The cluster stores only their digests.
+//! Temporary join tokens, which expire and can be limited to one node. The cluster stores only
+//! their digests.
 
 use std::time::SystemTime;
 
@@ -14,7 +15,8 @@ pub fn is_expired(token: &TemporaryJoinToken, now: SystemTime) -> bool {
         .is_none_or(|expires_at| UnixTime::from(expires_at) <= UnixTime::from(now))
 }
 
-/// Returns the record of `token` if it admits the node `node_id`. A used token still admits its node, which may retry.
+/// Returns the record of `token` if it admits the node `node_id`. A used token still admits its
+/// node, which may retry.
 pub fn find_valid<'c>(
     cluster: &'c Cluster,
     token: &JoinToken,
@@ -27,7 +29,8 @@ pub fn find_valid<'c>(
     (is_available && !is_expired(record, now)).then_some(record)
 }
 
-/// Returns `cluster` with `token` bound to the node `node_id`, or `None` if it is not a single-use token.
+/// Returns `cluster` with `token` bound to the node `node_id`, or `None` if it is not a single-use
+/// token.
 pub fn consume(cluster: &Cluster, token: &JoinToken, node_id: &str) -> Option<Cluster> {
     let digest = token.digest();
     let records = &cluster.root_ca.as_ref()?.temporary_tokens;

@@ -1,6 +1,6 @@
-//! Rotation of the secret shared by encrypted networks. The secret is rotated every 12 hours or on request, after which
-//! every node generates a new key. Nodes that are temporarily cut off from the managers can still communicate using
-//! earlier secrets.
+//! Rotation of the secret shared by encrypted networks. The secret is rotated every 12 hours or on
+//! request, after which every node generates a new key. Nodes that are temporarily cut off from the
+//! managers can still communicate using earlier secrets.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,8 @@ use swarm_raft_store::{Change, Store, View};
 
 /// Maximum age of the current secret.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(12 * 3600);
-/// Number of retained secrets. Covers nodes that are disconnected from the managers for up to a day.
+/// Number of retained secrets. Covers nodes that are disconnected from the managers for up to a
+/// day.
 const MAX_SECRETS: usize = 3;
 const SECRET_LEN: usize = 32;
 /// Maximum interval between expiry checks, because the wall clock may be adjusted.

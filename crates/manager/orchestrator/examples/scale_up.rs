@@ -1,5 +1,6 @@
-//! Measures the latency of adding a few tasks to a cluster with one million tasks, from the request until all are
-//! assigned and committed. Uses a store without Raft. The output is read by `cargo xtask bench scheduler`.
+//! Measures the latency of adding a few tasks to a cluster with one million tasks, from the request
+//! until all are assigned and committed. Uses a store without Raft. The output is read by
+//! `cargo xtask bench scheduler`.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +38,8 @@ async fn main() -> BenchResult<()> {
         tokio::spawn(
             async move { swarm_orchestrator::run(reconciler_store, reconciler_cancel).await },
         );
-    // The reconciler creates the last service's tasks, so their assignment implies that all other services were processed.
+    // The reconciler creates the last service's tasks, so their assignment implies that all other
+    // services were processed.
     wait_for_assigned(&store, tasks / TASKS_PER_SERVICE, TASKS_PER_SERVICE).await?;
     println!("first pass over {tasks} tasks\ts\t{}", start.elapsed().as_secs_f64());
     let mut latencies = Vec::new();
@@ -61,7 +63,8 @@ fn annotations(name: String) -> Option<Annotations> {
     Some(Annotations { name, ..Annotations::default() })
 }
 
-/// Creates `services` services with running tasks, some attached to a network, plus one service without tasks.
+/// Creates `services` services with running tasks, some attached to a network, plus one service
+/// without tasks.
 async fn populate_store(store: &Store, services: usize) -> BenchResult<()> {
     let now = UnixTime::from(std::time::SystemTime::now());
     let cluster =

@@ -1,4 +1,5 @@
-//! Resource allocator: network subnets and VXLAN IDs, service virtual IPs and published ports, and task and node addresses.
+//! Resource allocator: network subnets and VXLAN IDs, service virtual IPs and published ports, and
+//! task and node addresses.
 //!
 //! Allocation state is derived from the objects. An unreferenced address is free, so addresses
 //! cannot leak. The caller reports an [`AllocationError`] in the status of the pending tasks. The

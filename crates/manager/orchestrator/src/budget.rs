@@ -1,4 +1,5 @@
-//! Commit size budget. Bulk writers stop when the budget is exhausted and continue in the next commit.
+//! Commit size budget. Bulk writers stop when the budget is exhausted and continue in the next
+//! commit.
 
 /// Maximum encoded commit size in bytes. Leaves headroom below the store limit for overhead.
 const MAX_COMMIT_BYTES: usize = 3 << 20;
@@ -21,7 +22,8 @@ impl CommitBudget {
         Self { remaining: MAX_COMMIT_BYTES, has_objects: false }
     }
 
-    /// Reserves `size` bytes and returns whether they fit. The first object always fits because it cannot be split.
+    /// Reserves `size` bytes and returns whether they fit. The first object always fits because it
+    /// cannot be split.
     pub fn try_reserve(&mut self, size: usize) -> bool {
         let fits = size <= self.remaining || !self.has_objects;
         self.has_objects = true;

@@ -1,5 +1,5 @@
-//! Five-field cron schedules with time zone support. The time zone database is bundled, so that all managers compute the
-//! same times. `control` rejects schedules that fail to parse.
+//! Five-field cron schedules with time zone support. The time zone database is bundled, so that all
+//! managers compute the same times. `control` rejects schedules that fail to parse.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
@@ -35,7 +35,8 @@ pub struct CronSchedule {
 }
 
 impl CronSchedule {
-    /// Parses the cron expression and time zone. Fails if either is invalid or the schedule never matches.
+    /// Parses the cron expression and time zone. Fails if either is invalid or the schedule never
+    /// matches.
     pub fn parse(schedule: &Schedule) -> Result<Self, ScheduleError> {
         let text = &schedule.cron;
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
@@ -66,7 +67,8 @@ impl CronSchedule {
         i64::try_from(next.timestamp().as_nanosecond()).ok().map(UnixTime::from_nanos)
     }
 
-    /// Counts the occurrences from `first` to `now`, inclusive, up to [`MAX_OCCURRENCES`]. `first` must be an occurrence.
+    /// Counts the occurrences from `first` to `now`, inclusive, up to [`MAX_OCCURRENCES`]. `first`
+    /// must be an occurrence.
     pub fn count_occurrences(&self, first: UnixTime, now: UnixTime) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
         times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64

@@ -15,8 +15,8 @@ use super::slot::replicas;
 use super::volume::binding::managed_claims;
 use super::volume::site::{Site, describe, find_site};
 
-/// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a new task of the
-/// service. The result is sorted with the best node first.
+/// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a
+/// new task of the service. The result is sorted with the best node first.
 pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: UnixTime) -> Vec<NodeFit> {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
@@ -84,7 +84,8 @@ fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits:
     fits.sort_by_key(|fit| (fit.rank == 0, fit.rank, !fit.has_volumes));
 }
 
-/// Returns the node that holds the task's writable volumes, which is preferred for the slot's next task.
+/// Returns the node that holds the task's writable volumes, which is preferred for the slot's next
+/// task.
 fn volume_node(task: &Task) -> Option<&Id<Node>> {
     let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
     if has_volumes { task.node_id() } else { None }

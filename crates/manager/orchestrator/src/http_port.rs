@@ -11,7 +11,8 @@ pub fn find_conflict(view: &View, settings: &HttpSettings, service: &Service) ->
     Some(port.published)
 }
 
-/// A port in host mode is available to a service whose constraints exclude the nodes that run the proxy.
+/// A port in host mode is available to a service whose constraints exclude the nodes that run the
+/// proxy.
 fn conflicts(view: &View, settings: &HttpSettings, service: &Service, port: &PortConfig) -> bool {
     if port.protocol() != Protocol::Tcp || !settings.ports().contains(&port.published) {
         return false;

@@ -1,5 +1,6 @@
-//! Job run history, stored in the service object. The control API starts a run whenever a job changes, and the
-//! reconciler starts the runs of a cron schedule. Only the reconciler creates tasks.
+//! Job run history, stored in the service object. The control API starts a run whenever a job
+//! changes, and the reconciler starts the runs of a cron schedule. Only the reconciler creates
+//! tasks.
 
 use swarm_api::time::UnixTime;
 use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
@@ -33,8 +34,8 @@ pub fn finish_run(run: &mut JobRun, now: UnixTime, state: RunState, message: Str
     run.message = message;
 }
 
-/// Prunes finished runs beyond the history limit. The newest run is always retained; a job without a cron schedule
-/// retains no other finished run.
+/// Prunes finished runs beyond the history limit. The newest run is always retained; a job without
+/// a cron schedule retains no other finished run.
 pub fn prune_history(service: &mut Service) {
     let keep = match service.schedule() {
         None => 0,

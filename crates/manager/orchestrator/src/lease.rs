@@ -7,7 +7,8 @@ use swarm_api::Task;
 
 /// Lease duration, measured from a heartbeat. Long enough to elect and discover a new leader.
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// Extra delay before another node may run the singleton, to allow for clock drift and container shutdown.
+/// Extra delay before another node may run the singleton, to allow for clock drift and container
+/// shutdown.
 pub const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 
 /// Returns whether the task needs a lease while it runs.

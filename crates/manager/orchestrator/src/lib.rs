@@ -1,15 +1,18 @@
-//! The reconciler. Each pass computes changes from one store snapshot and commits them in one transaction.
+//! The reconciler. Each pass computes changes from one store snapshot and commits them in one
+//! transaction.
 //!
 //! A pass is a pure function of the view and the current time, with four stages:
 //!
 //! 1. `volume` advances the operations of managed volumes and stops the tasks that they affect.
-//! 2. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances updates and prunes history.
-//! 3. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to tasks and nodes.
+//! 2. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances
+//!    updates and prunes history.
+//! 3. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to
+//!    tasks and nodes.
 //! 4. `schedule` assigns tasks to nodes and binds them to their volumes.
 //!
-//! The stages operate on a `Pass`, which overlays pending changes on the view, and group a service's tasks by `slot`.
-//! They never call agents; the dispatcher delivers the committed changes. [`run`] repeats passes on the leader as the store
-//! changes.
+//! The stages operate on a `Pass`, which overlays pending changes on the view, and group a
+//! service's tasks by `slot`. They never call agents; the dispatcher delivers the committed
+//! changes. [`run`] repeats passes on the leader as the store changes.
 #![forbid(unsafe_code)]
 
 mod allocate;
@@ -128,8 +131,8 @@ fn compute_scoped_plan(
     }
 }
 
-/// Orchestrates services in priority order. Returns each service's wake-up time and the services postponed because the
-/// plan was full.
+/// Orchestrates services in priority order. Returns each service's wake-up time and the services
+/// postponed because the plan was full.
 fn orchestrate_all(
     pass: &mut Pass<'_>,
     services: BTreeSet<IdBuf<Service>>,

@@ -1,5 +1,5 @@
-//! The orchestrator. Determines the number, slots and specs of a service's tasks and handles terminated tasks.
-//! Scheduling and address allocation happen in later stages.
+//! The orchestrator. Determines the number, slots and specs of a service's tasks and handles
+//! terminated tasks. Scheduling and address allocation happen in later stages.
 
 mod clock_skew;
 pub(crate) mod dependents;
@@ -22,7 +22,8 @@ use swarm_api::{Service, Task, TaskState};
 use super::pass::Pass;
 use super::pass::wake::WakeupTime;
 
-/// Orchestrates one service. Returns the time at which it must be reconciled again even without changes.
+/// Orchestrates one service. Returns the time at which it must be reconciled again even without
+/// changes.
 pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &Id<Service>) -> WakeupTime {
     match pass.service(service_id) {
         Some(service) if settled::is_settled(pass, service) => WakeupTime::default(),
@@ -55,7 +56,8 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
 
-            // The remaining steps would read each task of a new service several times, and change nothing.
+            // The remaining steps would read each task of a new service several times, and change
+            // nothing.
             let is_new = pass.view.task_summary(service_id).total == 0
                 && pass.tasks_of_service(service_id).next().is_some();
             if is_new && settled::is_settled(pass, &service) {

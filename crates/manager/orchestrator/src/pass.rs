@@ -1,5 +1,6 @@
-//! Working state of a reconciliation pass: a store view overlaid with pending changes, so that each step observes the
-//! results of earlier steps. Converted to a [`Plan`](crate::Plan) when the pass completes.
+//! Working state of a reconciliation pass: a store view overlaid with pending changes, so that each
+//! step observes the results of earlier steps. Converted to a [`Plan`](crate::Plan) when the pass
+//! completes.
 
 pub(crate) mod addresses;
 pub(crate) mod backlog;
@@ -24,7 +25,8 @@ use swarm_raft_store::View;
 use cache::PassCache;
 use volumes::VolumeChanges;
 
-/// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would have to be recomputed.
+/// Maximum number of tasks written per pass. More would be unlikely to fit in one commit and would
+/// have to be recomputed.
 const MAX_TASKS_PER_PASS: usize = 5_000;
 
 /// The ID of a service and its stored tasks.
@@ -38,13 +40,15 @@ pub(crate) struct Pass<'a> {
     /// Timestamp of the pass.
     pub(crate) now: UnixTime,
     id_generator: &'a mut dyn FnMut() -> String,
-    /// Pending task changes by ID. `None` marks a deletion. Tasks are boxed because they are expensive to move.
+    /// Pending task changes by ID. `None` marks a deletion. Tasks are boxed because they are
+    /// expensive to move.
     pub(crate) tasks: FxHashMap<IdBuf<Task>, Option<Box<Task>>>,
     /// IDs of the tasks created in this pass, by service ID.
     created_by_service: BTreeMap<IdBuf<Service>, Vec<IdBuf<Task>>>,
     /// IDs of tasks assigned to a different node in this pass, by node ID.
     assigned_by_node: FxHashMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
-    /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same service.
+    /// Stored tasks of the most recently queried service. Consecutive steps iterate over the same
+    /// service.
     last_service_tasks: RefCell<Option<ServiceTasks<'a>>>,
     /// The most recently interned spec, shared by tasks created from the same template.
     last_spec: CowArc<TaskSpec>,
@@ -139,7 +143,8 @@ impl<'a> Pass<'a> {
         self.all_networks().chain(self.view.pending_delete())
     }
 
-    /// Returns the stored tasks with pending changes applied, followed by the tasks created in this pass.
+    /// Returns the stored tasks with pending changes applied, followed by the tasks created in this
+    /// pass.
     pub(crate) fn all_tasks(&self) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.values().flatten();
         self.with_pending_changes(self.view.all::<Task>())
@@ -267,12 +272,14 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Returns a sort key by creation; higher is newer. Uses the store index because manager clocks may differ.
+    /// Returns a sort key by creation; higher is newer. Uses the store index because manager clocks
+    /// may differ.
     pub(crate) fn creation_order(&self, task: &Task) -> u64 {
         task.meta().map_or(u64::MAX, |m| m.created_index)
     }
 
-    /// Returns the time of the task's last change, at most the current time. Tasks changed in this pass return the current time.
+    /// Returns the time of the task's last change, at most the current time. Tasks changed in this
+    /// pass return the current time.
     pub(crate) fn changed_at(&self, task: &Task) -> UnixTime {
         if self.tasks.contains_key(task.id()) {
             return self.now;

@@ -1,5 +1,6 @@
-//! Selects tasks to move to even out node load. Only tasks of healthy services that allow start-first replacement are
-//! eligible, so no service drops below its replica count. The move itself uses the drain logic.
+//! Selects tasks to move to even out node load. Only tasks of healthy services that allow
+//! start-first replacement are eligible, so no service drops below its replica count. The move
+//! itself uses the drain logic.
 
 pub mod automatic;
 
@@ -44,7 +45,8 @@ pub fn plan_relocations(view: &View, now: UnixTime, limits: RebalanceLimits) -> 
     moves.iter().filter_map(|task_move| relocation(view, task_move)).collect()
 }
 
-/// Returns the service's movable tasks, or `None` unless all replicas are running and no update is in progress.
+/// Returns the service's movable tasks, or `None` unless all replicas are running and no update is
+/// in progress.
 fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Task>> {
     let is_updating =
         matches!(service.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);

@@ -1,4 +1,5 @@
-//! Service revision history. Every spec change other than scaling or a forced update creates a revision for rollback.
+//! Service revision history. Every spec change other than scaling or a forced update creates a
+//! revision for rollback.
 
 use prost_types::Timestamp;
 use swarm_api::{Revision, Service, ServiceSpec};
@@ -24,7 +25,8 @@ fn join(numbers: &[u64]) -> String {
     numbers.join(", ")
 }
 
-/// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale changed, a revision.
+/// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale
+/// changed, a revision.
 pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
     if without_routine_changes(&old) != without_routine_changes(&spec) {
@@ -36,7 +38,8 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     service.previous_spec = Some(old);
 }
 
-/// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which matches the current load.
+/// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which
+/// matches the current load.
 pub fn roll_back_spec(service: &mut Service, mut spec: ServiceSpec, now: Timestamp) {
     spec.keep_autoscaled_replicas(service);
     replace_spec(service, spec, now);
@@ -47,7 +50,8 @@ pub fn current_number(service: &Service) -> u64 {
     service.history.last().map_or(1, |revision| revision.number + 1)
 }
 
-/// Returns the spec of revision `number` with the current replica count. The error lists the available revisions.
+/// Returns the spec of revision `number` with the current replica count. The error lists the
+/// available revisions.
 pub fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, RevisionError> {
     if service.history.is_empty() {
         return Err(RevisionError::NeverUpdated { number });
@@ -68,7 +72,8 @@ pub fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, Revis
     Ok(restored)
 }
 
-/// Returns the spec without the fields that change routinely: the mode (replica count) and the force-update counter.
+/// Returns the spec without the fields that change routinely: the mode (replica count) and the
+/// force-update counter.
 fn without_routine_changes(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: None, ..spec.clone() };
     if let Some(task) = &mut spec.task {

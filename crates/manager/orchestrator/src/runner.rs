@@ -1,6 +1,6 @@
-//! The reconciler's event loop. When idle, it runs a pass immediately after a commit; commits that arrive during a pass
-//! are batched into the next one. This is the only reconciler module that reads the clock, generates IDs and writes to
-//! the store.
+//! The reconciler's event loop. When idle, it runs a pass immediately after a commit; commits that
+//! arrive during a pass are batched into the next one. This is the only reconciler module that
+//! reads the clock, generates IDs and writes to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
 use swarm_controller::clock::Clock;
 
-/// Number of consecutive writing passes before the loop is throttled. Even large updates need fewer, so more indicate
-/// conflicting rules that would otherwise saturate the CPU.
+/// Number of consecutive writing passes before the loop is throttled. Even large updates need
+/// fewer, so more indicate conflicting rules that would otherwise saturate the CPU.
 const MAX_CONSECUTIVE_WRITES: u32 = 1000;
 /// Delay between passes while throttled.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
@@ -134,7 +134,8 @@ impl Runner {
         }
     }
 
-    /// Returns whether the change is normal task progress in a settled service while no service is waiting for a dependency.
+    /// Returns whether the change is normal task progress in a settled service while no service is
+    /// waiting for a dependency.
     fn is_ignorable(&self, change: &Change) -> bool {
         let (Some(old), Some(new)) = (change.old::<Task>(), change.object::<Task>()) else {
             return false;
@@ -189,12 +190,14 @@ impl Runner {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
 
-        // Update the cache outside the transaction, so that a large update does not block other writers.
+        // Update the cache outside the transaction, so that a large update does not block other
+        // writers.
         self.cache.update(&view);
         self.backlog.defer_full_scope(&mut scope, &view);
         self.backlog.take_batch(&mut scope);
 
-        // A task that waits for preempted tasks to stop keeps its reservation only if it is scheduled again in every pass.
+        // A task that waits for preempted tasks to stop keeps its reservation only if it is
+        // scheduled again in every pass.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
             scope.services.extend(self.waiting_services.iter().cloned());

@@ -7,8 +7,8 @@ use swarm_raft_store::{Store, StoreError};
 /// Maximum number of scale events retained per service.
 const MAX_SCALE_EVENTS: usize = 10;
 
-/// Applies `event` like `service scale`. Does nothing if the replica count or the rule has changed since `evaluated` was
-/// read, or if `still_applies` returns false within the transaction.
+/// Applies `event` like `service scale`. Does nothing if the replica count or the rule has changed
+/// since `evaluated` was read, or if `still_applies` returns false within the transaction.
 pub async fn commit(
     store: &Store,
     evaluated: &Service,
@@ -41,7 +41,8 @@ pub async fn commit(
     Ok(())
 }
 
-/// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing if it has replicas.
+/// Scales a sleeping service to one replica in one commit, regardless of the cooldown. Does nothing
+/// if it has replicas.
 pub async fn wake(store: &Store, service: &Service, now: UnixTime) -> Result<(), StoreError> {
     let event = ScaleEvent {
         timestamp: Some(now.into()),

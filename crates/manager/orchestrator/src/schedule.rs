@@ -1,5 +1,5 @@
-//! Assigns pending tasks to nodes. The scheduler selects a node, the allocator assigns addresses, and tasks that remain
-//! pending get a status message with the reason.
+//! Assigns pending tasks to nodes. The scheduler selects a node, the allocator assigns addresses,
+//! and tasks that remain pending get a status message with the reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,7 +156,8 @@ fn apply_decision(
     let reason = match decision.outcome {
         Outcome::Unschedulable(reason) => reason,
         Outcome::Preempt(preemption) => {
-            // The scheduler has placed all tasks of this pass, so the reservation is no longer needed.
+            // The scheduler has placed all tasks of this pass, so the reservation is no longer
+            // needed.
             cluster.release_task(&preemption.node_id, task.id());
             preempt(pass, service, &task, &preemption)
         }
@@ -183,7 +184,8 @@ fn apply_decision(
     None
 }
 
-/// Builds the scheduler group for tasks of one service and spec. `drivers` is the result of [`network_drivers`].
+/// Builds the scheduler group for tasks of one service and spec. `drivers` is the result of
+/// [`network_drivers`].
 pub(crate) fn task_group<'a>(
     service: &'a Service,
     tasks: &[&'a Task],

@@ -1,5 +1,6 @@
-//! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store, with agents that
-//! reach the desired state instantly and a clock that skips to the next wake-up time.
+//! Simulates the effect of a change on the cluster. Runs the regular passes on a copy of the store,
+//! with agents that reach the desired state instantly and a clock that skips to the next wake-up
+//! time.
 
 pub(crate) mod volume;
 
@@ -25,7 +26,8 @@ const MAX_SIMULATED_TIME: Duration = Duration::from_secs(12 * 3600);
 /// Maximum real time for a simulation, which occupies a thread while the client waits.
 const MAX_REAL_TIME: Duration = Duration::from_secs(20);
 
-/// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires. Returns whether it converged.
+/// Simulates the cluster in `store` until it converges, a limit is reached or `cancel` fires.
+/// Returns whether it converged.
 pub async fn simulate(
     store: &Store,
     start: UnixTime,
@@ -72,7 +74,8 @@ pub async fn simulate(
     Ok(false)
 }
 
-/// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns whether there was one.
+/// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns
+/// whether there was one.
 fn pass_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
     let services: Vec<Service> =
         tx.view().all::<Service>().filter(|service| awaits_verdict(service)).cloned().collect();
@@ -108,7 +111,8 @@ struct SimulatedAgents {
 }
 
 impl SimulatedAgents {
-    /// Reports tasks as having reached their desired state. Returns whether any status was reported.
+    /// Reports tasks as having reached their desired state. Returns whether any status was
+    /// reported.
     async fn report(&mut self, store: &Store, clock: &Clock) -> Result<bool, StoreError> {
         self.collect_changes();
         let view = store.view();

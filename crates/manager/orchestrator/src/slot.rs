@@ -20,7 +20,8 @@ use super::pass::Pass;
 use bound_copy::awaits_commit;
 use node_condition::NodeCondition;
 
-/// Position for one live task, identified by a number (replicated) or a node (global). Each job run has its own slots.
+/// Position for one live task, identified by a number (replicated) or a node (global). Each job run
+/// has its own slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Slot {
     /// Job iteration, or 0 if the service is not a job.
@@ -76,7 +77,8 @@ pub(crate) fn target_state(service: &Service) -> TaskState {
     if service.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
-/// Returns whether the task terminated without being stopped by the manager, including through a node restart.
+/// Returns whether the task terminated without being stopped by the manager, including through a
+/// node restart.
 pub(crate) fn exited_unexpectedly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && termination_reason(task) != TerminationReason::Evicted
@@ -104,7 +106,8 @@ pub(crate) fn replicas(service: &Service) -> u64 {
     service.replicas().unwrap_or(1)
 }
 
-/// Returns the effective update order. The scheduler may still fall back to stop-first if there is no capacity for both tasks.
+/// Returns the effective update order. The scheduler may still fall back to stop-first if there is
+/// no capacity for both tasks.
 pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> UpdateOrder {
     let configured = config.map_or(UpdateOrder::StopFirst, |c| c.order());
     if exclusivity_reason(service).is_some() { UpdateOrder::StopFirst } else { configured }
@@ -140,8 +143,8 @@ pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
-/// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with host ports or
-/// writable mounts.
+/// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services
+/// with host ports or writable mounts.
 pub(crate) fn may_overlap(service: &Service) -> bool {
     service.spec.as_ref().is_none_or(ServiceSpec::tasks_may_overlap)
 }

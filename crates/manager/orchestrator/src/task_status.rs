@@ -21,8 +21,8 @@ const MAX_HOST_PORT_BYTES: usize = 256;
 /// Maximum encoded size of a container status in bytes, including its ID and hostname.
 const MAX_CONTAINER_STATUS_BYTES: usize = 512;
 
-/// Writes task status updates, each paired with the ID of the reporting node. The updates are split into commits by
-/// size, because each one rewrites the whole task.
+/// Writes task status updates, each paired with the ID of the reporting node. The updates are split
+/// into commits by size, because each one rewrites the whole task.
 ///
 /// Returns the updates that are too large for any commit; these do not block the rest.
 pub async fn record_task_statuses(
@@ -37,7 +37,8 @@ pub async fn record_task_statuses(
         let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
         let processed = match result {
             Ok(count) => count,
-            // Further updates are added only if they fit, so the first update alone must be too large.
+            // Further updates are added only if they fit, so the first update alone must be too
+            // large.
             Err(error @ StoreError::TooLarge { .. }) => {
                 rejected.push(RejectedStatus {
                     task_id: first.task_id.clone(),
@@ -69,8 +70,9 @@ fn write_partial_batch(
     Ok(updates.len())
 }
 
-/// Returns the updated task, or `None` if the task no longer exists or the update is stale. Timestamps use the leader's
-/// clock, because delays are computed from them and agent clocks may differ.
+/// Returns the updated task, or `None` if the task no longer exists or the update is stale.
+/// Timestamps use the leader's clock, because delays are computed from them and agent clocks may
+/// differ.
 fn apply_update(
     tx: &Transaction,
     node_id: &Id<Node>,
@@ -106,11 +108,13 @@ fn apply_update(
     Some(task)
 }
 
-/// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the task's own.
+/// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the
+/// task's own.
 fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
 
-    // A node may report only `NodeRestarted`, and only for a running task. Managers set the other termination reasons.
+    // A node may report only `NodeRestarted`, and only for a running task. Managers set the other
+    // termination reasons.
     if status.termination_reason() != TerminationReason::NodeRestarted
         || task.state() != TaskState::Running
     {
@@ -165,8 +169,8 @@ fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
     attachment.detaching && !status.connected_networks.contains(&attachment.network_id)
 }
 
-/// Returns whether `status` must be stored: it is valid for the task's current state, and it either differs from the
-/// stored status or completes a network detachment.
+/// Returns whether `status` must be stored: it is valid for the task's current state, and it either
+/// differs from the stored status or completes a network detachment.
 fn should_store(task: &Task, status: &TaskStatus) -> bool {
     let reportable = TaskState::Assigned..=TaskState::Rejected;
     if !reportable.contains(&status.state()) || task.is_terminal() || status.state() < task.state()

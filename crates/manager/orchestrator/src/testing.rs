@@ -1,4 +1,5 @@
-//! Reconciler test harness: a standalone store with simulated agents that reach the desired state instantly.
+//! Reconciler test harness: a standalone store with simulated agents that reach the desired state
+//! instantly.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
 
 pub mod events;
@@ -149,8 +150,8 @@ impl World {
         self.create(service);
     }
 
-    /// Updates a service as the control API does: saves the previous spec and increments the version if the task
-    /// template changed.
+    /// Updates a service as the control API does: saves the previous spec and increments the
+    /// version if the task template changed.
     pub fn update_service(&self, name: &str, change: impl Fn(&mut ServiceSpec) + Sync) {
         self.edit::<Service>(name, |s| {
             let previous = s.spec.clone().unwrap();
@@ -251,8 +252,8 @@ impl World {
         }
     }
 
-    /// Moves the tasks on reachable nodes to their desired state. Tasks fail if their image name contains `bad`.
-    /// Also advances volume operations.
+    /// Moves the tasks on reachable nodes to their desired state. Tasks fail if their image name
+    /// contains `bad`. Also advances volume operations.
     pub fn run_agents(&self) {
         self.run_tasks();
         block_on(self.store.transact(self.now, report_operations)).unwrap();

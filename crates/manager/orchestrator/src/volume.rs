@@ -2,9 +2,11 @@
 //!
 //! - `operation` advances moves, backups, restores and verifications, and commits ownership.
 //! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
-//! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already assigned.
+//! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already
+//!   assigned.
 //! - `unmanaged` finds data that exists before its volume does.
-//! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot run there.
+//! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
+//!   run there.
 //! - `retry` derives delays from the history of operations.
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
@@ -28,8 +30,8 @@ use swarm_raft_store::View;
 use super::pass::Pass;
 use super::pass::wake::{WakeupTime, WakeupTimes};
 
-/// Reconciles the volumes in `ids` and all volumes with an operation in progress. Adds the services whose tasks changed
-/// to `services`, and returns the wake-up time of each volume.
+/// Reconciles the volumes in `ids` and all volumes with an operation in progress. Adds the services
+/// whose tasks changed to `services`, and returns the wake-up time of each volume.
 pub(crate) fn reconcile_volumes(
     pass: &mut Pass<'_>,
     mut ids: BTreeSet<IdBuf<Volume>>,
@@ -58,14 +60,16 @@ pub(crate) fn reconcile_volumes(
     wakeup_times
 }
 
-/// Returns the reason that no task can use the volume, with the user's options, or `None` if the volume is available.
+/// Returns the reason that no task can use the volume, with the user's options, or `None` if the
+/// volume is available.
 pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let name = volume.name();
     let options =
         format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
 
     if volume.node_id().is_none() {
-        // A volume that exists only as the destination of a restore must not be replaced by an empty one.
+        // A volume that exists only as the destination of a restore must not be replaced by an
+        // empty one.
         let restore =
             volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Restore)?;
         let is_unrestored =
@@ -100,8 +104,9 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Returns another node that reports the current copy or a later one, such as the owner after it rejoined with a new ID.
-/// Reports are not trusted, so the copy is used only after the owner has been removed.
+/// Returns another node that reports the current copy or a later one, such as the owner after it
+/// rejoined with a new ID. Reports are not trusted, so the copy is used only after the owner has
+/// been removed.
 fn find_other_copy<'v>(view: &'v View, volume: &Volume) -> Option<&'v Node> {
     view.all::<Node>().find(|node| node.id != volume.node_id && reports_recent_copy(node, volume))
 }

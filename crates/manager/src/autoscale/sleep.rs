@@ -1,7 +1,8 @@
 //! Scaling to and from zero.
 //!
-//! A service is idle only for as long as every proxy has reported no traffic for it while it was able to respond. Time in
-//! which reports are missing does not count, so neither an election nor a silent node scales a service to zero.
+//! A service is idle only for as long as every proxy has reported no traffic for it while it was
+//! able to respond. Time in which reports are missing does not count, so neither an election nor a
+//! silent node scales a service to zero.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -66,7 +67,8 @@ fn scales_to_zero(service: &Service) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Sleeping,
-    /// Starting, failing or being updated. Scaling to zero would hide a failure, or skip the rest of the update.
+    /// Starting, failing or being updated. Scaling to zero would hide a failure, or skip the rest
+    /// of the update.
     Unsettled,
     Serving {
         spec_version: u64,
@@ -85,7 +87,8 @@ impl Phase {
     }
 }
 
-/// The phase of each service that scales to zero, and the time at which this leader first saw it, by service ID.
+/// The phase of each service that scales to zero, and the time at which this leader first saw it,
+/// by service ID.
 #[derive(Default)]
 struct IdleTracker {
     phases: HashMap<String, (Phase, Instant)>,

@@ -28,7 +28,8 @@ pub(super) struct Recommendation {
     pub(super) reason: String,
 }
 
-/// Returns the largest count that a target requires. If a measurement is incomplete, the count is at least the current one.
+/// Returns the largest count that a target requires. If a measurement is incomplete, the count is
+/// at least the current one.
 pub(super) fn recommend(
     service: &Service,
     rule: &Autoscale,
@@ -85,7 +86,8 @@ fn for_cpu(
     Some(Recommendation { replicas: u64::try_from(replicas).ok()?, reason })
 }
 
-/// Unlike CPU usage, the request rate does not depend on the number of tasks, so the step is not limited.
+/// Unlike CPU usage, the request rate does not depend on the number of tasks, so the step is not
+/// limited.
 fn for_requests(target: u32, rate: f64, current: u64) -> Recommendation {
     let milli_rate = (rate * 1000.0) as u128;
     let milli_target = u128::from(target) * 1000;

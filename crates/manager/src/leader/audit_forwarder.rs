@@ -1,4 +1,5 @@
-//! Persists audit events. Followers forward them to the leader, so a former leader's last events survive a failover.
+//! Persists audit events. Followers forward them to the leader, so a former leader's last events
+//! survive a failover.
 
 use std::time::Duration;
 
@@ -62,8 +63,8 @@ impl Controller for AuditForwarder {
 }
 
 impl AuditForwarder {
-    /// Writes the events to the store on the leader, or forwards them to it. `dropped` counts the events that were lost
-    /// because the queue was full.
+    /// Writes the events to the store on the leader, or forwards them to it. `dropped` counts the
+    /// events that were lost because the queue was full.
     async fn flush(&self, events: &[AuditEvent], dropped: u64) -> Result<(), JobError> {
         let state = self.leader_state.borrow().clone();
         match state {

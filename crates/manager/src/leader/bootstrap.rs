@@ -1,6 +1,8 @@
-//! Initial state of a new cluster: its settings and join tokens, the first node and the ingress network.
+//! Initial state of a new cluster: its settings and join tokens, the first node and the ingress
+//! network.
 //!
-//! The predefined node-local networks (`host`, `bridge`) are reserved names and have no store objects.
+//! The predefined node-local networks (`host`, `bridge`) are reserved names and have no store
+//! objects.
 
 use std::time::Duration;
 
@@ -20,8 +22,8 @@ const CLUSTER_NAME: &str = "default";
 const INGRESS_NAME: &str = "ingress";
 
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// Default prefix length of allocated subnets, as in Docker. A /24 holds 254 endpoints; networks get additional subnets
-/// on demand.
+/// Default prefix length of allocated subnets, as in Docker. A /24 holds 254 endpoints; networks
+/// get additional subnets on demand.
 const DEFAULT_SUBNET_SIZE: u32 = 24;
 
 /// Parameters for a new cluster, as specified by `init`.
@@ -44,8 +46,8 @@ pub struct ClusterSeed {
     pub data_path_port: u32,
 }
 
-/// Creates the initial objects in an empty store. No-op if the cluster object already exists. Fails if the store is
-/// empty and `seed` is `None`.
+/// Creates the initial objects in an empty store. No-op if the cluster object already exists. Fails
+/// if the store is empty and `seed` is `None`.
 pub async fn ensure_initialized(
     store: &Store,
     clock: &Clock,

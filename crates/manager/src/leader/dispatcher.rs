@@ -1,4 +1,5 @@
-//! The `Dispatcher` gRPC service. Delegates each RPC to the current term's dispatcher if this manager is the leader.
+//! The `Dispatcher` gRPC service. Delegates each RPC to the current term's dispatcher if this
+//! manager is the leader.
 //!
 //! The RPCs are implemented in `dispatch`.
 

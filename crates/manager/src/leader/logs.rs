@@ -1,5 +1,5 @@
-//! The `Logs` (client-facing) and `LogBroker` (agent-facing) gRPC services. Both delegate to the current term's log
-//! broker if this manager is the leader.
+//! The `Logs` (client-facing) and `LogBroker` (agent-facing) gRPC services. Both delegate to the
+//! current term's log broker if this manager is the leader.
 
 use std::pin::Pin;
 
@@ -28,8 +28,8 @@ pub struct LogsService {
 }
 
 impl LogsService {
-    /// Creates a service that delegates to the broker in `leader_state`. Each request first waits for a read barrier on
-    /// `managers`, because it may refer to a service that was just created.
+    /// Creates a service that delegates to the broker in `leader_state`. Each request first waits
+    /// for a read barrier on `managers`, because it may refer to a service that was just created.
     pub fn new(leader_state: LeaderWatch, managers: Managers) -> Self {
         Self { leader_state, managers }
     }

@@ -1,9 +1,10 @@
-//! Request forwarding. [`LeaderProxy`] wraps each gRPC service except Raft's and forwards requests to the leader if this
-//! manager is a follower.
+//! Request forwarding. [`LeaderProxy`] wraps each gRPC service except Raft's and forwards requests
+//! to the leader if this manager is a follower.
 //!
-//! Requests and responses are not decoded. The original caller is sent in a header, which is trusted only from a node
-//! that is currently a manager, regardless of its certificate. The proxy never retries; clients retry on `Unavailable`.
-//! Every response is terminated at the end of the term in which it started, so streams do not hang on a former leader.
+//! Requests and responses are not decoded. The original caller is sent in a header, which is
+//! trusted only from a node that is currently a manager, regardless of its certificate. The proxy
+//! never retries; clients retry on `Unavailable`. Every response is terminated at the end of the
+//! term in which it started, so streams do not hang on a former leader.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -55,8 +56,9 @@ pub struct LeaderProxy<S> {
 }
 
 impl<S> LeaderProxy<S> {
-    /// Wraps `inner`, which serves all requests on the leader, and reads admitted by `replica_reads` on followers.
-    /// `authorizer` validates forwarding managers. `not_ready` provides the error message when there is no leader.
+    /// Wraps `inner`, which serves all requests on the leader, and reads admitted by
+    /// `replica_reads` on followers. `authorizer` validates forwarding managers. `not_ready`
+    /// provides the error message when there is no leader.
     pub fn new(
         inner: S,
         leader_state: LeaderWatch,
@@ -108,7 +110,8 @@ where
                 self.replica_reads.add_version_header(&mut response);
                 Ok(response)
             }
-            // Prevent a forwarding loop between two managers that each consider the other the leader.
+            // Prevent a forwarding loop between two managers that each consider the other the
+            // leader.
             LeaderState::Remote { .. } if is_forwarded => {
                 let message = "the leader changed while the request was being forwarded: try again";
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
@@ -194,7 +197,8 @@ async fn forward(
     })
 }
 
-/// Rewrites an `Unimplemented` response from a leader on an older release to point out the version mismatch.
+/// Rewrites an `Unimplemented` response from a leader on an older release to point out the version
+/// mismatch.
 fn version_skew_error(
     authorizer: &Authorizer,
     leader_id: &Id<Node>,
@@ -236,7 +240,8 @@ async fn run_in_term<F: Future>(
     }
 }
 
-/// Restores the original caller in the extensions of a forwarded request. Returns whether the request was forwarded.
+/// Restores the original caller in the extensions of a forwarded request. Returns whether the
+/// request was forwarded.
 fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Result<bool, Status> {
     let remote = request.headers_mut().remove(REMOTE_ADDR_HEADER);
     let Some(header) = request.headers_mut().remove(CALLER_HEADER) else {
@@ -350,8 +355,8 @@ mod tests {
         }
     }
 
-    /// Returns an authorizer for cluster `c1` with manager `n1`, former manager `demoted`, deleted node `removed`, and
-    /// node `old`, which runs an older release.
+    /// Returns an authorizer for cluster `c1` with manager `n1`, former manager `demoted`, deleted
+    /// node `removed`, and node `old`, which runs an older release.
     async fn authorizer() -> Authorizer {
         let store = Store::standalone();
         let annotations = Some(Annotations { name: "default".into(), ..Default::default() });

@@ -1,8 +1,8 @@
-//! Automatic manager replacement. If enabled, a manager that has been unreachable for too long is replaced by a spare
-//! node and demoted to a worker.
+//! Automatic manager replacement. If enabled, a manager that has been unreachable for too long is
+//! replaced by a spare node and demoted to a worker.
 //!
-//! The controller only sets desired roles, like `node promote` and `node demote`; the role manager applies them. Runs on
-//! the leader, and a new leader restarts the timers.
+//! The controller only sets desired roles, like `node promote` and `node demote`; the role manager
+//! applies them. Runs on the leader, and a new leader restarts the timers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,8 +65,8 @@ impl Outages {
     }
 }
 
-/// Returns the next role change toward the target number of reachable managers. Returns `None` if no change is needed,
-/// no node is eligible, or another change is in progress.
+/// Returns the next role change toward the target number of reachable managers. Returns `None` if
+/// no change is needed, no node is eligible, or another change is in progress.
 pub fn next_role_change(
     view: &View,
     members: &[MemberState],
@@ -105,7 +105,8 @@ fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
         let is_voter =
             members.iter().any(|state| state.is_voter && state.member.node_id == node.id());
 
-        // A promoted node that went down before joining the Raft group does not block other changes.
+        // A promoted node that went down before joining the Raft group does not block other
+        // changes.
         let is_joining = node.role() == NodeRole::Manager && node.is_ready() && !is_voter;
         !is_converged || is_joining
     })

@@ -1,7 +1,7 @@
 //! Leadership state shared by the components of a manager.
 //!
-//! Only the `term` module updates the state. The state includes a token that is canceled at the end of the term, which
-//! stops all work started under that leader.
+//! Only the `term` module updates the state. The state includes a token that is canceled at the end
+//! of the term, which stops all work started under that leader.
 
 use std::sync::Arc;
 

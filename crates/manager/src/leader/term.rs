@@ -42,8 +42,8 @@ use crate::raft::membership::{AddressRecorder, RoleManager};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before leading again after an actor failure, which allows another manager to take over.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Time to wait for the replica to report a leadership loss after an actor has exited. An actor can notice the loss
-/// first. Long enough for a busy host.
+/// Time to wait for the replica to report a leadership loss after an actor has exited. An actor can
+/// notice the loss first. Long enough for a busy host.
 const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive failed terms after which the failure is considered permanent.
 const MAX_FAILED_TERMS: u32 = 5;
@@ -175,7 +175,8 @@ impl TermRunner {
         }
     }
 
-    /// Runs one term. Returns `Ok` on leadership loss or shutdown, and an error if a leader component fails.
+    /// Runs one term. Returns `Ok` on leadership loss or shutdown, and an error if a leader
+    /// component fails.
     async fn run_term(
         &self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -247,7 +248,8 @@ impl TermRunner {
         }
     }
 
-    /// Applies all committed entries, then writes the initial cluster state and manager addresses if needed.
+    /// Applies all committed entries, then writes the initial cluster state and manager addresses
+    /// if needed.
     async fn take_over(&self) -> Result<(), ApiError> {
         self.replica.read_barrier().await?;
         bootstrap::ensure_initialized(&self.store, &self.clock, self.seed.as_ref()).await?;
@@ -363,8 +365,9 @@ impl TermRunner {
     }
 }
 
-/// Returns whether the other managers failed to respond in time. This does not warrant stepping down: if they are down,
-/// Raft revokes leadership anyway, and if the hosts are overloaded, the next leader would time out too.
+/// Returns whether the other managers failed to respond in time. This does not warrant stepping
+/// down: if they are down, Raft revokes leadership anyway, and if the hosts are overloaded, the
+/// next leader would time out too.
 fn is_timeout(error: &ApiError) -> bool {
     matches!(error, ApiError::Store(StoreError::NoQuorum { .. } | StoreError::Timeout { .. }))
 }

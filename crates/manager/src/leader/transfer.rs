@@ -1,5 +1,5 @@
-//! Transfers leadership to a manager with free disk space when the leader's disk is full, so that the cluster accepts
-//! writes again.
+//! Transfers leadership to a manager with free disk space when the leader's disk is full, so that
+//! the cluster accepts writes again.
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ impl Controller for LeadershipTransfer {
     }
 }
 
-/// Returns whether the node has enough disk space. Assumed true if it has not reported any disk status.
+/// Returns whether the node has enough disk space. Assumed true if it has not reported any disk
+/// status.
 fn has_disk_space(view: &View, node_id: &Id<Node>) -> bool {
     let node = view.get::<Node>(node_id);
     let disk = node.and_then(|node| node.status.as_ref()?.disk.as_ref());

@@ -1,4 +1,5 @@
-//! The `Usage` gRPC service. Responds from the current term's usage records if this manager is the leader.
+//! The `Usage` gRPC service. Responds from the current term's usage records if this manager is the
+//! leader.
 
 use swarm_access::error::ApiError;
 use swarm_controller::clock::Clock;

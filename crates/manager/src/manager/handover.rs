@@ -11,7 +11,8 @@ use super::Manager;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Manager {
-    /// Transfers leadership to a manager whose host is not shutting down. Has no effect on a follower or the only manager.
+    /// Transfers leadership to a manager whose host is not shutting down. Has no effect on a
+    /// follower or the only manager.
     pub async fn hand_over_leadership(&self) {
         let replica = &self.0.replica;
         let is_leader = replica.watch_leadership().borrow().is_leader;

@@ -1,4 +1,5 @@
-//! The manager's gRPC routing table. Defines which services are forwarded to the leader and which are served locally.
+//! The manager's gRPC routing table. Defines which services are forwarded to the leader and which
+//! are served locally.
 
 use std::sync::Arc;
 
@@ -56,8 +57,8 @@ use crate::snapshot::service::SnapshotService;
 /// Maximum size of an agent request, in bytes. Fits a batch of task statuses.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
 
-/// Maximum size of a log message, in bytes. Nodes send less than 1 MiB at a time, and several messages may be buffered
-/// for a slow subscriber.
+/// Maximum size of a log message, in bytes. Nodes send less than 1 MiB at a time, and several
+/// messages may be buffered for a slow subscriber.
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 /// Builds the routes for all gRPC services of the manager.

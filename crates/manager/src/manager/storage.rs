@@ -8,8 +8,9 @@ use super::Mode;
 use crate::raft::join::new_raft_id;
 use crate::raft::service::PeerTransport;
 
-/// Opens the store. A corrupted store is moved aside if other managers are known, because they can replicate the data
-/// again. The manager then rejoins with a new Raft ID, because its previous votes are lost.
+/// Opens the store. A corrupted store is moved aside if other managers are known, because they can
+/// replicate the data again. The manager then rejoins with a new Raft ID, because its previous
+/// votes are lost.
 pub(super) async fn open_store(
     config: ReplicaConfig,
     transport: Arc<PeerTransport>,

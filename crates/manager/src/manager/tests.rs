@@ -194,7 +194,8 @@ impl TestManager {
     }
 
     async fn stop(&self) {
-        // Close the listener last, so that the manager is notified of its successor before it exits.
+        // Close the listener last, so that the manager is notified of its successor before it
+        // exits.
         self.manager.shutdown().await;
         self.stop_serving.cancel();
     }

@@ -1,7 +1,9 @@
-//! Manager discovery: announces this manager's address and collects the addresses of other managers.
+//! Manager discovery: announces this manager's address and collects the addresses of other
+//! managers.
 //!
-//! An address reported by a third party is only a hint. It is recorded after the manager responds at that address with a
-//! matching certificate. The server side is in the node crate, because workers also relay announcements.
+//! An address reported by a third party is only a hint. It is recorded after the manager responds
+//! at that address with a matching certificate. The server side is in the node crate, because
+//! workers also relay announcements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -84,8 +86,8 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Announces to all `targets` concurrently. If their responses list any of `members` at an address that was not
-    /// contacted yet, announces to that address too.
+    /// Announces to all `targets` concurrently. If their responses list any of `members` at an
+    /// address that was not contacted yet, announces to that address too.
     pub async fn announce(
         &self,
         targets: Vec<AnnounceTarget>,
@@ -121,8 +123,8 @@ impl Announcer {
         AnnounceResult { target, response }
     }
 
-    /// Records a manager's address. If `target` accepted any manager, first connects again to verify the reported node
-    /// ID against the certificate.
+    /// Records a manager's address. If `target` accepted any manager, first connects again to
+    /// verify the reported node ID against the certificate.
     async fn verify_and_record(
         &self,
         target: &AnnounceTarget,

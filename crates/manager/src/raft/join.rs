@@ -1,5 +1,5 @@
-//! Joining the Raft group, and rejoining after an address change. The replica picks a Raft ID, announces its address,
-//! and sends join requests to the managers it discovers until one succeeds.
+//! Joining the Raft group, and rejoining after an address change. The replica picks a Raft ID,
+//! announces its address, and sends join requests to the managers it discovers until one succeeds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -96,8 +96,8 @@ impl Joiner {
             if removed.await.is_err() {
                 return Ok(());
             }
-            // A demoted node stops its manager within seconds. If it is promoted again before that, the manager keeps
-            // running and must rejoin.
+            // A demoted node stops its manager within seconds. If it is promoted again before that,
+            // the manager keeps running and must rejoin.
             tracing::info!("this node was removed from the Raft group");
         }
     }
@@ -124,7 +124,8 @@ impl Joiner {
         }
     }
 
-    /// Runs one join round: announces this manager's address if it changed, then sends join requests.
+    /// Runs one join round: announces this manager's address if it changed, then sends join
+    /// requests.
     async fn try_join(&self, raft_id: u64) -> Result<(), JoinError> {
         let group = self.replica.watch_members().borrow().clone();
         let committed_addr = group.iter().find(|m| m.raft_id == raft_id).map(|m| m.addr.clone());
@@ -158,8 +159,8 @@ impl Joiner {
         ))
     }
 
-    /// Returns the addresses of discovered managers and the errors from other targets. Non-manager nodes are queried
-    /// only if no manager responds.
+    /// Returns the addresses of discovered managers and the errors from other targets. Non-manager
+    /// nodes are queried only if no manager responds.
     async fn announce(&self, group: &[Member]) -> (Vec<String>, Vec<String>) {
         let mut results = self.announcer.announce(self.manager_targets(group), group).await;
         if !results.iter().any(AnnounceResult::is_manager) {
@@ -185,7 +186,8 @@ impl Joiner {
         targets
     }
 
-    /// Returns a few nodes outside the Raft group to ask for manager addresses, preferring nodes that are not down.
+    /// Returns a few nodes outside the Raft group to ask for manager addresses, preferring nodes
+    /// that are not down.
     fn worker_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
         let view = self.replica.store().view();
         let mut nodes: Vec<&Node> = view

@@ -1,4 +1,5 @@
-//! Applies the cluster's Raft log retention settings to the local replica. Runs on every manager, because each has its own log.
+//! Applies the cluster's Raft log retention settings to the local replica. Runs on every manager,
+//! because each has its own log.
 
 use swarm_api::{Cluster, ClusterSpec, defaults};
 use swarm_controller::changes::affects;
@@ -27,7 +28,8 @@ impl Controller for LogLimitSync {
     }
 }
 
-/// Returns the log limits in `spec`. Zero values select the defaults, and larger values than the log supports are capped.
+/// Returns the log limits in `spec`. Zero values select the defaults, and larger values than the
+/// log supports are capped.
 fn log_limits_from_spec(spec: &ClusterSpec) -> LogLimits {
     LogLimits {
         snapshot_interval: limit_or(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),

@@ -1,9 +1,10 @@
-//! Node role reconciliation. The role manager converges each node's role to its desired role, and the membership service
-//! adds a promoted node's replica to the Raft group.
+//! Node role reconciliation. The role manager converges each node's role to its desired role, and
+//! the membership service adds a promoted node's replica to the Raft group.
 //!
-//! Promotion sets the role immediately; the node then renews its certificate, starts a manager and calls `Join`.
-//! Demotion first removes the replica, once that is safe, and then sets the role. The control API checks the quorum to
-//! report errors early. The check is repeated here because managers may have failed in the meantime.
+//! Promotion sets the role immediately; the node then renews its certificate, starts a manager and
+//! calls `Join`. Demotion first removes the replica, once that is safe, and then sets the role. The
+//! control API checks the quorum to report errors early. The check is repeated here because
+//! managers may have failed in the meantime.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ impl RoleManager {
     async fn demote(&self, node_id: &Id<Node>) -> Result<(), JobError> {
         check_removal(&self.managers.members(), node_id, &[])?;
 
-        // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
+        // The leader cannot remove itself. It transfers leadership, and the next leader completes
+        // the demotion.
         if node_id == self.local_node_id {
             self.managers.transfer_leadership().await?;
             return Err(JobError::LeadershipLost);

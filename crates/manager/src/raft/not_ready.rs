@@ -1,5 +1,6 @@
-//! Diagnostics for a manager that cannot serve requests: the join failure, or the unreachable managers and a suggested
-//! fix. The message is returned for requests that find no leader and is shown by `swarmctl info`.
+//! Diagnostics for a manager that cannot serve requests: the join failure, or the unreachable
+//! managers and a suggested fix. The message is returned for requests that find no leader and is
+//! shown by `swarmctl info`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Raft over gRPC: the transport for outgoing RPCs and the service for incoming RPCs. Message bodies are opaque, and
-//! callers need a manager certificate.
+//! Raft over gRPC: the transport for outgoing RPCs and the service for incoming RPCs. Message
+//! bodies are opaque, and callers need a manager certificate.
 //!
 //! Membership changes are handled in `membership`.
 
@@ -35,8 +35,8 @@ type TransportFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Vec<u8>, TransportError>> + Send + 'a>>;
 
 impl PeerTransport {
-    /// Creates a transport. `peers` must be a dedicated pool, so that snapshots and heartbeats do not queue behind
-    /// client requests.
+    /// Creates a transport. `peers` must be a dedicated pool, so that snapshots and heartbeats do
+    /// not queue behind client requests.
     pub fn new(peers: PeerChannels, failures: PeerFailures) -> Self {
         Self { peers, failures }
     }
@@ -106,7 +106,8 @@ impl Transport for PeerTransport {
     }
 }
 
-/// Wire format of a snapshot. A chunk read error truncates the stream, and the receiver rejects the incomplete snapshot.
+/// Wire format of a snapshot. A chunk read error truncates the stream, and the receiver rejects the
+/// incomplete snapshot.
 struct EnvelopeStream(ChunkStream);
 
 impl Stream for EnvelopeStream {

@@ -1,8 +1,8 @@
-//! Offline disaster recovery from a manager's state directory or a snapshot. One node becomes the only manager and the
-//! other managers become workers; all other state is preserved.
+//! Offline disaster recovery from a manager's state directory or a snapshot. One node becomes the
+//! only manager and the other managers become workers; all other state is preserved.
 //!
-//! All operations are blocking. Because certificates may have expired, a new certificate is issued with the root CA key
-//! stored in the state. The node writes its remaining files.
+//! All operations are blocking. Because certificates may have expired, a new certificate is issued
+//! with the root CA key stored in the state. The node writes its remaining files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -71,8 +71,8 @@ pub struct RecoveredState {
 }
 
 impl RecoveredState {
-    /// Loads the state directory of a stopped manager. Opening the database may repair it, so pass a copy if the
-    /// directory must not be modified.
+    /// Loads the state directory of a stopped manager. Opening the database may repair it, so pass
+    /// a copy if the directory must not be modified.
     pub fn from_dir(dir: &Path, data_keys: &DataKeys) -> Result<Self, RecoveryError> {
         let replica = OfflineReplica::read(&dir.join(RAFT_DIR), data_keys)?;
         Self {
@@ -185,8 +185,8 @@ pub struct NewManager {
     pub addr: String,
 }
 
-/// Durably writes the recovered store to the empty directory `dir`, encrypted with `data_keys`. Returns the manager's
-/// identity, which the caller must persist.
+/// Durably writes the recovered store to the empty directory `dir`, encrypted with `data_keys`.
+/// Returns the manager's identity, which the caller must persist.
 pub fn restore(
     recovered: &RecoveredState,
     new_manager: &NewManager,
@@ -220,8 +220,9 @@ pub fn restore(
     Ok(identity)
 }
 
-/// Cancels the volume operations in a snapshot. They may have ended long ago, and repeating a restore would replace newer
-/// data. If one was committed, the reconciler finds its copy in the inventory of the node.
+/// Cancels the volume operations in a snapshot. They may have ended long ago, and repeating a
+/// restore would replace newer data. If one was committed, the reconciler finds its copy in the
+/// inventory of the node.
 fn cancel_volume_operations(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
     let busy = tx.view().all::<Volume>().filter(|volume| volume.operation.is_some());
     let volumes: Vec<Volume> = busy.cloned().collect();
@@ -233,9 +234,10 @@ fn cancel_volume_operations(tx: &mut Transaction, now: UnixTime) -> Result<(), A
     Ok(())
 }
 
-/// Skips the generations that may have been allocated after the state was saved. They continue from the time in
-/// microseconds, so that two recoveries from the same state do not allocate the same ones either. A copy with a skipped
-/// generation can still replace a lost copy, because it is not ahead of `last_generation`.
+/// Skips the generations that may have been allocated after the state was saved. They continue from
+/// the time in microseconds, so that two recoveries from the same state do not allocate the same
+/// ones either. A copy with a skipped generation can still replace a lost copy, because it is not
+/// ahead of `last_generation`.
 fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
     let micros = u64::try_from(now.as_nanos() / 1000).unwrap_or(0);
     let volumes: Vec<Volume> = tx.view().all::<Volume>().cloned().collect();
@@ -247,7 +249,8 @@ fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), Ap
     Ok(())
 }
 
-/// Installs `new_manager` as the only manager. Former managers are demoted and can be promoted again.
+/// Installs `new_manager` as the only manager. Former managers are demoted and can be promoted
+/// again.
 fn install_sole_manager(
     tx: &mut Transaction,
     new_manager: &NewManager,

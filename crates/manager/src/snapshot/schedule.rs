@@ -1,7 +1,7 @@
 //! Periodic snapshots for disaster recovery, with configurable interval and retention.
 //!
-//! Each manager stores its own snapshots so that they survive the loss of other managers. No snapshot is taken if the
-//! state is unchanged.
+//! Each manager stores its own snapshots so that they survive the loss of other managers. No
+//! snapshot is taken if the state is unchanged.
 
 use std::fs;
 use std::io::{self, Write};
@@ -100,7 +100,8 @@ impl SnapshotScheduler {
             Some(newest) => saved_at(&newest) + interval,
             None => self.started_at + interval.min(INITIAL_DELAY),
         };
-        // Cap the delay in case the clock was set back and the latest snapshot has a future timestamp.
+        // Cap the delay in case the clock was set back and the latest snapshot has a future
+        // timestamp.
         Some(due_at.duration_since(now).unwrap_or_default().min(interval))
     }
 
@@ -141,8 +142,9 @@ pub async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
     listing.ok()?.ok()?.into_iter().next()
 }
 
-/// Returns whether the state is known to have changed only in the upload status of targets after `version`. Such a change
-/// must not cause another snapshot, whose upload would change the status again.
+/// Returns whether the state is known to have changed only in the upload status of targets after
+/// `version`. Such a change must not cause another snapshot, whose upload would change the status
+/// again.
 fn is_unchanged_since(store: &Store, version: u64) -> bool {
     let Ok(mut commits) = store.subscribe_after(version) else { return false };
     loop {
@@ -209,7 +211,8 @@ fn parse_file_name(name: &str) -> Option<(i64, u64)> {
     Some((seconds.parse().ok()?, index.parse().ok()?))
 }
 
-/// Atomically writes a snapshot that only root can read. Fails instead of using the disk's reserved space.
+/// Atomically writes a snapshot that only root can read. Fails instead of using the disk's reserved
+/// space.
 fn write_snapshot(
     dir: &Path,
     view: &View,

@@ -1,4 +1,5 @@
-//! This node's addresses. They are resolved at every start, because the host's addresses or the daemon's flags may have changed.
+//! This node's addresses. They are resolved at every start, because the host's addresses or the
+//! daemon's flags may have changed.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -37,7 +38,8 @@ impl NodeAddresses {
         Ok(Self { listen, advertise, data_path })
     }
 
-    /// Resolves the current addresses from the `saved` settings, the flags and the host's interfaces.
+    /// Resolves the current addresses from the `saved` settings, the flags and the host's
+    /// interfaces.
     pub fn current(
         saved: &Settings,
         flags: &RequestedAddresses,
@@ -69,9 +71,9 @@ impl NodeAddresses {
     }
 }
 
-/// Returns the settings for this daemon start. A flag overrides the saved request only if it has changed since the last
-/// start. An autodetected address is retained while the host still has it. If resolution fails, the saved addresses are
-/// kept.
+/// Returns the settings for this daemon start. A flag overrides the saved request only if it has
+/// changed since the last start. An autodetected address is retained while the host still has it.
+/// If resolution fails, the saved addresses are kept.
 pub fn refresh_settings(
     saved: &Settings,
     flags: &RequestedAddresses,
@@ -109,8 +111,8 @@ fn choose(flag: &str, previous_flag: &str, saved: &str) -> String {
     if flag.is_empty() || flag == previous_flag { saved.to_owned() } else { flag.to_owned() }
 }
 
-/// Pins the previously detected address if no address is requested and the host still has it, so that adding an address
-/// to the host does not change the node's address.
+/// Pins the previously detected address if no address is requested and the host still has it, so
+/// that adding an address to the host does not change the node's address.
 fn pin_detected_address(
     mut request: RequestedAddresses,
     saved: &Settings,

@@ -75,8 +75,9 @@ pub struct PortArg {
 }
 
 impl PortArg {
-    /// Returns the `HOST:PORT` addresses at which a remote `swarmctl` can reach this port, starting with the configured
-    /// names. Empty for a read-only or loopback port, which a remote `swarmctl` cannot use.
+    /// Returns the `HOST:PORT` addresses at which a remote `swarmctl` can reach this port, starting
+    /// with the configured names. Empty for a read-only or loopback port, which a remote `swarmctl`
+    /// cannot use.
     pub fn swarmctl_endpoints(&self, advertise_host: &str) -> Vec<String> {
         let ip = self.address.ip();
         if self.access == Access::ReadOnly || ip.is_loopback() {

@@ -14,7 +14,8 @@ pub struct NetworkArgs {
     /// Gateway address and prefix length of the default bridge network, such as 10.200.0.1/16
     #[arg(long, value_name = "CIDR")]
     bip: Option<Ipv4Net>,
-    /// MTU of the default bridge network (default: the smaller MTU of the data path and the default route)
+    /// MTU of the default bridge network (default: the smaller MTU of the data path and the default
+    /// route)
     #[arg(long, value_name = "BYTES", value_parser = parse_mtu)]
     mtu: Option<u32>,
     /// Address pool for node-local networks (format: base=CIDR,size=LENGTH; repeatable)
@@ -29,13 +30,15 @@ pub struct NetworkArgs {
     /// Default DNS server for containers (default: the host's servers; repeatable)
     #[arg(long, value_name = "IP")]
     dns: Vec<IpAddr>,
-    /// Default DNS search domain for containers, or "." for none (default: the host's domains; repeatable)
+    /// Default DNS search domain for containers, or "." for none (default: the host's domains;
+    /// repeatable)
     #[arg(long, value_name = "DOMAIN", value_parser = parse_resolver_word)]
     dns_search: Vec<String>,
     /// Default resolver option for containers (default: the host's options; repeatable)
     #[arg(long, value_name = "OPTION", value_parser = parse_resolver_word)]
     dns_opt: Vec<String>,
-    /// Add rules that accept container traffic to the host's firewall (iptables, nftables, ufw or firewalld)
+    /// Add rules that accept container traffic to the host's firewall (iptables, nftables, ufw or
+    /// firewalld)
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
     #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     pub iptables: bool,

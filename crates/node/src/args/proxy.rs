@@ -15,14 +15,16 @@ pub struct ProxyArgs {
     /// Proxy for outgoing HTTPS requests (default: the HTTPS_PROXY environment variable)
     #[arg(long, value_name = "URL", value_parser = parse_proxy_url)]
     https_proxy: Option<String>,
-    /// Comma-separated hosts, domains and networks that bypass the proxy (default: the NO_PROXY environment variable)
+    /// Comma-separated hosts, domains and networks that bypass the proxy (default: the NO_PROXY
+    /// environment variable)
     #[arg(long, value_name = "LIST")]
     no_proxy: Option<String>,
 }
 
 impl ProxyArgs {
-    /// Sets the proxy variables, which all HTTP clients of the daemon and its helpers read. Safe code cannot modify the
-    /// environment, so this executes the daemon again unless the variables already have the configured values.
+    /// Sets the proxy variables, which all HTTP clients of the daemon and its helpers read. Safe
+    /// code cannot modify the environment, so this executes the daemon again unless the variables
+    /// already have the configured values.
     pub fn apply_to_process(&self) -> io::Result<()> {
         let settings = [
             ("http_proxy", &self.http_proxy),

@@ -16,7 +16,8 @@ pub struct RuntimeArgs {
     /// Default IPC mode of standalone containers
     #[arg(long, value_name = "MODE", default_value = "private")]
     default_ipc_mode: IpcMode,
-    /// Default cgroup namespace of standalone containers and build steps (default: private on cgroup v2, host on cgroup v1)
+    /// Default cgroup namespace of standalone containers and build steps (default: private on
+    /// cgroup v2, host on cgroup v1)
     #[arg(long, value_name = "MODE")]
     default_cgroupns_mode: Option<CgroupnsMode>,
     /// Default ulimit for containers; -1 is unlimited (repeatable)
@@ -25,7 +26,8 @@ pub struct RuntimeArgs {
     /// Default size of /dev/shm in containers (default: 64m)
     #[arg(long, value_name = "SIZE", value_parser = parse_shm_size)]
     default_shm_size: Option<NonZeroU64>,
-    /// Cgroup driver; auto selects systemd if it manages this host's cgroup v2 hierarchy and --cgroup-parent is not a path
+    /// Cgroup driver; auto selects systemd if it manages this host's cgroup v2 hierarchy and
+    /// --cgroup-parent is not a path
     #[arg(long, value_name = "DRIVER", default_value = "auto")]
     cgroup_driver: CgroupDriver,
 }

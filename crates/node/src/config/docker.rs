@@ -22,7 +22,8 @@ pub(super) struct Conversion {
     pub warnings: Vec<String>,
 }
 
-/// Prints the configuration file that corresponds to `path`. Warnings are printed to standard error and as comments.
+/// Prints the configuration file that corresponds to `path`. Warnings are printed to standard error
+/// and as comments.
 pub fn import(path: &Path) -> Result<()> {
     let text = file::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     let conversion = convert(&text).with_context(|| format!("invalid {}", path.display()))?;
@@ -36,7 +37,8 @@ pub fn import(path: &Path) -> Result<()> {
     Ok(std::io::stdout().write_all(output.as_bytes())?)
 }
 
-/// Converts the contents of `daemon.json`. Fails if it is not a JSON object or a known key has the wrong type.
+/// Converts the contents of `daemon.json`. Fails if it is not a JSON object or a known key has the
+/// wrong type.
 pub(super) fn convert(text: &str) -> Result<Conversion> {
     // As in Docker, the file may be empty or start with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');

@@ -32,7 +32,8 @@ pub fn read(path: &Path) -> io::Result<String> {
     String::from_utf8(bytes).map_err(io::Error::other)
 }
 
-/// Parses `text`, the contents of `path`, and validates each value. Returns the first error in the file.
+/// Parses `text`, the contents of `path`, and validates each value. Returns the first error in the
+/// file.
 pub fn parse(path: &Path, text: &str) -> Result<Vec<Entry>, ConfigError> {
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         location: locate(path, text, error.span().map_or(0, |span| span.start)),

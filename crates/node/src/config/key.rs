@@ -1,4 +1,5 @@
-//! Keys of the configuration file. Each flag of the daemon defines a key with its long name and its type.
+//! Keys of the configuration file. Each flag of the daemon defines a key with its long name and its
+//! type.
 
 use std::any::TypeId;
 use std::error::Error;
@@ -36,7 +37,8 @@ pub struct Key {
     arg: Arg,
 }
 
-/// Returns the flag parser without the dependencies between flags, which another source may satisfy.
+/// Returns the flag parser without the dependencies between flags, which another source may
+/// satisfy.
 pub fn partial_parser() -> Command {
     Args::command().mut_args(|arg| arg.requires(Resettable::<Id>::Reset))
 }

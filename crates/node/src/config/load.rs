@@ -156,7 +156,8 @@ fn to_flags(entry: &Entry) -> Vec<OsString> {
     entry.values.iter().filter_map(|value| entry.key.to_flag(value)).map(OsString::from).collect()
 }
 
-/// Attributes an error in a combination of settings to the entry that depends on another setting, if there is one.
+/// Attributes an error in a combination of settings to the entry that depends on another setting,
+/// if there is one.
 fn locate(error: &clap::Error, entries: &[Entry]) -> ConfigError {
     let reason = key::summarize(error);
 

@@ -1,4 +1,5 @@
-//! Validation of settings that the flag parser accepts as plain text, or that depend on each other. Pure.
+//! Validation of settings that the flag parser accepts as plain text, or that depend on each other.
+//! Pure.
 
 use swarm_api::name;
 use swarm_engine::cgroup::driver::Layout;
@@ -10,7 +11,8 @@ use super::load::Config;
 use crate::address::{self, AddressError};
 use crate::{logging, server};
 
-/// Maximum total size of the engine labels, in bytes. Managers reject a node whose description exceeds 64 KiB.
+/// Maximum total size of the engine labels, in bytes. Managers reject a node whose description
+/// exceeds 64 KiB.
 const MAX_LABEL_BYTES: usize = 32 << 10;
 /// Upper bound for the bytes that the encoding adds to each label.
 const LABEL_OVERHEAD: usize = 12;

@@ -91,8 +91,8 @@ impl RunningConfig {
         *self.0.stats.lock()
     }
 
-    /// Reads the file and applies the keys that do not require a restart. Returns `false` if the file is invalid, in
-    /// which case nothing changes.
+    /// Reads the file and applies the keys that do not require a restart. Returns `false` if the
+    /// file is invalid, in which case nothing changes.
     pub async fn reload(&self, images: &ImageStore) -> bool {
         let result = self.try_reload(images).await;
 

@@ -1,6 +1,6 @@
-//! Server certificate for the Docker API and metrics ports. The managers issue it for the names that clients use to
-//! reach this host. It is renewed before it expires, and immediately when the names or the root CA change. The private
-//! key is only kept in memory.
+//! Server certificate for the Docker API and metrics ports. The managers issue it for the names
+//! that clients use to reach this host. It is renewed before it expires, and immediately when the
+//! names or the root CA change. The private key is only kept in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -16,8 +16,8 @@ use tonic::Status;
 use super::port::find_client;
 use crate::address::interface_addrs;
 
-/// Interval between checks of the host's names and the renewal time. Polling is needed because timers do not advance
-/// while the host is suspended.
+/// Interval between checks of the host's names and the renewal time. Polling is needed because
+/// timers do not advance while the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay before retrying a failed request.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Docker API socket on this node. A container is limited to its service's access level regardless of the path used to
-//! connect, and cannot exhaust the connections of other callers.
+//! Docker API socket on this node. A container is limited to its service's access level regardless
+//! of the path used to connect, and cannot exhaust the connections of other callers.
 
 use std::io;
 use std::pin::Pin;
@@ -20,18 +20,19 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::server::peer;
 
-/// Maximum number of concurrent connections. This plus [`RESERVED_CONNECTIONS`] is below the server's limit, so that a
-/// new connection can always be accepted and evict an idle one.
+/// Maximum number of concurrent connections. This plus [`RESERVED_CONNECTIONS`] is below the
+/// server's limit, so that a new connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 2048;
-/// Maximum number of connections per container, or for the host. Large enough for tools that hold many streaming connections.
+/// Maximum number of connections per container, or for the host. Large enough for tools that hold
+/// many streaming connections.
 const MAX_CONNECTIONS_PER_PEER: usize = 1024;
-/// Number of connections allowed above a read-only caller's request limit, so that its requests are rejected before its
-/// connections are.
+/// Number of connections allowed above a read-only caller's request limit, so that its requests are
+/// rejected before its connections are.
 const EXTRA_CONNECTIONS: usize = 32;
 /// Maximum number of concurrent lookups of a peer's container. Each uses a blocking thread.
 const MAX_PEER_LOOKUPS: usize = 4;
-/// Connections reserved for the host's root user when the limit is reached. A new connection evicts the oldest if
-/// necessary, because commands are short-lived and streaming clients can reconnect.
+/// Connections reserved for the host's root user when the limit is reached. A new connection evicts
+/// the oldest if necessary, because commands are short-lived and streaming clients can reconnect.
 const RESERVED_CONNECTIONS: usize = 64;
 /// Timeout for a denied client to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +105,8 @@ impl Listener for HostSocket {
             permit = Some(self.root_connections.force_acquire(String::new()));
         }
         let Some(permit) = permit else {
-            // Respond without waiting for the request, because no permit is held. The response fits in the socket buffer.
+            // Respond without waiting for the request, because no permit is held. The response fits
+            // in the socket buffer.
             let _ = incoming.write_all(TOO_MANY_CONNECTIONS_RESPONSE).await;
             return None;
         };
@@ -131,7 +133,8 @@ impl Listener for HostSocket {
     }
 }
 
-/// Responds to the first request with 403. Most clients would ignore a response sent before their request.
+/// Responds to the first request with 403. Most clients would ignore a response sent before their
+/// request.
 async fn send_forbidden(mut client: UnixStream) {
     let mut request = [0; 4096];
     if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, client.read(&mut request)).await {
@@ -152,7 +155,8 @@ impl Drop for HostConnection {
     /// Sends 429 to a client that is evicted before its first response.
     fn drop(&mut self) {
         if self.permit.activity.evicted.is_cancelled() && !self.has_responded {
-            // The socket is non-blocking and its buffer is empty. An error means that the client has disconnected.
+            // The socket is non-blocking and its buffer is empty. An error means that the client
+            // has disconnected.
             let _ = nix::unistd::write(&self.stream, TOO_MANY_CONNECTIONS_RESPONSE);
         }
     }

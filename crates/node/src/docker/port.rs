@@ -1,5 +1,5 @@
-//! TCP ports for remote clients. A client authenticates with its certificate, which must remain on the managers' allow
-//! list for the lifetime of the connection.
+//! TCP ports for remote clients. A client authenticates with its certificate, which must remain on
+//! the managers' allow list for the lifetime of the connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,18 +20,21 @@ use tonic::transport::server::Connected;
 use crate::server::callers;
 use crate::server::clients::AcceptedConnection;
 
-/// Maximum number of unauthenticated connections, limited to leave capacity for authenticated clients.
+/// Maximum number of unauthenticated connections, limited to leave capacity for authenticated
+/// clients.
 const MAX_HANDSHAKES: usize = 512;
-/// Maximum number of concurrent handshakes per source address, so that one address cannot block other clients.
+/// Maximum number of concurrent handshakes per source address, so that one address cannot block
+/// other clients.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 64;
-/// Maximum number of authenticated connections. This plus [`MAX_HANDSHAKES`] is below the server's limit, so that a new
-/// connection can always be accepted and evict an idle one.
+/// Maximum number of authenticated connections. This plus [`MAX_HANDSHAKES`] is below the server's
+/// limit, so that a new connection can always be accepted and evict an idle one.
 const MAX_CONNECTIONS: usize = 448;
 /// Maximum number of connections per client. Several processes may share one certificate.
 const MAX_CONNECTIONS_PER_CLIENT: usize = 128;
 /// Timeout for a client to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Content type of a TLS handshake record, the first byte of a TLS connection (RFC 8446, section 5.1).
+/// Content type of a TLS handshake record, the first byte of a TLS connection (RFC 8446, section
+/// 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 /// Response to plaintext clients. Docker clients display it to the user.
 const PLAINTEXT_RESPONSE: &[u8] =
@@ -84,7 +87,8 @@ impl ClientPort {
         }
     }
 
-    /// Authenticates a connection. Returns `None` for `swarmctl` connections, which are handed to the gRPC server.
+    /// Authenticates a connection. Returns `None` for `swarmctl` connections, which are handed to
+    /// the gRPC server.
     async fn authenticate(
         &self,
         tcp: TcpStream,
@@ -130,7 +134,8 @@ impl ClientPort {
         let is_busy = permit.activity.busy_flag();
         let evicted = permit.activity.evicted.clone();
         if is_swarmctl {
-            // Exempt the connection from idle eviction: `swarmctl` closes it after its last request.
+            // Exempt the connection from idle eviction: `swarmctl` closes it after its last
+            // request.
             permit.activity.mark_busy();
         }
 

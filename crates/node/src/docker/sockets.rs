@@ -1,5 +1,5 @@
-//! Docker API sockets: one for host users, two for tasks, and any specified on the command line. The sockets outlive the
-//! daemon; see [`swarm_supervisor::socket_keeper`].
+//! Docker API sockets: one for host users, two for tasks, and any specified on the command line.
+//! The sockets outlive the daemon; see [`swarm_supervisor::socket_keeper`].
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -44,14 +44,15 @@ type KeeperClient = Client<Request>;
 struct SocketSpec {
     path: PathBuf,
     access: Access,
-    /// Whether the socket is mounted into tasks. Such a socket is world-writable, because container users differ from
-    /// host users.
+    /// Whether the socket is mounted into tasks. Such a socket is world-writable, because container
+    /// users differ from host users.
     is_for_tasks: bool,
     /// Whether the socket is skipped if another engine uses the path.
     is_optional: bool,
 }
 
-/// Returns the socket paths for tasks. The task sockets are in a directory that other host users cannot access.
+/// Returns the socket paths for tasks. The task sockets are in a directory that other host users
+/// cannot access.
 pub fn task_sockets(args: &Args) -> DockerSockets {
     let dir = socket_dir(args);
     DockerSockets {
@@ -142,7 +143,8 @@ impl Sockets {
         Ok((Self { control_socket, paths, handed_over }, listeners))
     }
 
-    /// Waits until the socket keeper holds the sockets, in case the daemon is stopped during startup.
+    /// Waits until the socket keeper holds the sockets, in case the daemon is stopped during
+    /// startup.
     pub async fn wait_handed_over(&self) {
         if timeout(HANDOVER_TIMEOUT, self.handed_over.cancelled()).await.is_err() {
             tracing::warn!(
@@ -193,7 +195,8 @@ fn take_over(
     (previous_keeper, sockets)
 }
 
-/// Returns the `inherited` socket or binds a new one. Returns `None` if an optional socket cannot be bound.
+/// Returns the `inherited` socket or binds a new one. Returns `None` if an optional socket cannot
+/// be bound.
 async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Option<UnixListener>> {
     let path = spec.path.display();
     if let Some(inherited) = inherited {
@@ -210,7 +213,8 @@ async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Optio
     }
 }
 
-/// Restricts a host socket to root and the `docker` group. A task socket is accessible to all users in the container.
+/// Restricts a host socket to root and the `docker` group. A task socket is accessible to all users
+/// in the container.
 fn set_permissions(spec: &SocketSpec) -> io::Result<()> {
     if let Some(group) = Group::from_name(DOCKER_GROUP)?
         && !spec.is_for_tasks
@@ -230,7 +234,8 @@ fn keeper_instance(binary: PathBuf, control_socket: PathBuf) -> Instance<Request
     Instance::new(supervisor, control_socket)
 }
 
-/// Provides the socket keeper with duplicates of the sockets, so that they stay open across daemon restarts.
+/// Provides the socket keeper with duplicates of the sockets, so that they stay open across daemon
+/// restarts.
 struct Handover {
     keeper: Instance<Request>,
     fds: Vec<(PathBuf, OwnedFd)>,
@@ -240,8 +245,8 @@ struct Handover {
 }
 
 impl Handover {
-    /// Stops the previous daemon's socket keeper, which may be an older version, and runs a new one. Blocks until the
-    /// daemon stops.
+    /// Stops the previous daemon's socket keeper, which may be an older version, and runs a new
+    /// one. Blocks until the daemon stops.
     fn run(mut self, previous_keeper: Option<KeeperClient>) {
         if let Some(Err(error)) = previous_keeper.map(Client::stop) {
             tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");

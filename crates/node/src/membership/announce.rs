@@ -1,5 +1,5 @@
-//! Handles manager address announcements. Runs on every node, so that managers that have all changed address can
-//! discover each other through a common worker.
+//! Handles manager address announcements. Runs on every node, so that managers that have all
+//! changed address can discover each other through a common worker.
 
 use std::sync::Arc;
 use std::time::Duration;

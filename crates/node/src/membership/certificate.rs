@@ -1,8 +1,8 @@
-//! Renews the node certificate before it expires, and immediately when the node's role or the root CA changes. Also
-//! updates the trusted root CAs from the managers.
+//! Renews the node certificate before it expires, and immediately when the node's role or the root
+//! CA changes. Also updates the trusted root CAs from the managers.
 //!
-//! If the certificate expired while the node was offline, the node proves possession of its old key, and the managers
-//! check that it is still a member.
+//! If the certificate expired while the node was offline, the node proves possession of its old
+//! key, and the managers check that it is still a member.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,8 +19,8 @@ use tonic::{Code, Status};
 
 use crate::state::StateDir;
 
-/// Start of the renewal window, as a fraction of the certificate's validity period. Each node renews at a random point
-/// in the window to spread the load.
+/// Start of the renewal window, as a fraction of the certificate's validity period. Each node
+/// renews at a random point in the window to spread the load.
 const RENEWAL_WINDOW_START: f64 = 0.5;
 const RENEWAL_WINDOW_END: f64 = 0.8;
 /// Maximum random delay before an urgent renewal, which may affect all nodes simultaneously.
@@ -29,7 +29,8 @@ const MAX_JITTER: Duration = Duration::from_millis(500);
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Maximum interval between expiry checks. Polling is needed because timers do not advance while the host is suspended.
+/// Maximum interval between expiry checks. Polling is needed because timers do not advance while
+/// the host is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Error from a failed renewal, which is retried later.
@@ -51,7 +52,8 @@ pub struct CertificateRenewer {
     urgent_renewal: Notify,
     /// Whether the key may be compromised because it was stored unencrypted.
     is_key_exposed: AtomicBool,
-    /// Digest of the root CA that must sign the certificate. Empty until received from the managers.
+    /// Digest of the root CA that must sign the certificate. Empty until received from the
+    /// managers.
     required_issuer: watch::Sender<String>,
 }
 
@@ -97,7 +99,8 @@ impl CertificateRenewer {
         }
     }
 
-    /// Updates the trusted root CAs, and schedules a renewal if the managers require a different issuer.
+    /// Updates the trusted root CAs, and schedules a renewal if the managers require a different
+    /// issuer.
     pub async fn apply_session(&self, message: &SessionMessage) {
         if let Err(error) = self.update_roots(&message.root_ca_pem).await {
             tracing::warn!(%error, "failed to update trusted root CAs");
@@ -138,7 +141,8 @@ impl CertificateRenewer {
         Ok(())
     }
 
-    /// Requests a certificate for the node's current role from one of `managers`, then saves and activates it.
+    /// Requests a certificate for the node's current role from one of `managers`, then saves and
+    /// activates it.
     pub async fn renew(&self, managers: &[String]) -> Result<(), RenewError> {
         let _guard = self.update_lock.lock().await;
         let current = self.credentials.identity();
@@ -182,8 +186,8 @@ impl CertificateRenewer {
             }
         };
 
-        // The local clock may be behind. If the connection fails late in the certificate's lifetime, the manager may
-        // already consider the certificate expired.
+        // The local clock may be behind. If the connection fails late in the certificate's
+        // lifetime, the manager may already consider the certificate expired.
         let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
         let may_be_expired = no_connection && now >= renewal_time(current, 1.0);
         if !current.is_expired(now) && !may_be_expired {
@@ -197,8 +201,8 @@ impl CertificateRenewer {
     }
 }
 
-/// Selects one random point in the renewal window per certificate. Selecting a new point at every check would move all
-/// renewals to the start of the window.
+/// Selects one random point in the renewal window per certificate. Selecting a new point at every
+/// check would move all renewals to the start of the window.
 #[derive(Default)]
 struct RenewalSchedule(RandomState);
 
@@ -209,7 +213,8 @@ impl RenewalSchedule {
     }
 }
 
-/// Returns the renewal time of `identity`. `fraction`, from 0 to 1, selects a point in the renewal window.
+/// Returns the renewal time of `identity`. `fraction`, from 0 to 1, selects a point in the renewal
+/// window.
 fn renewal_time(identity: &Identity, fraction: f64) -> SystemTime {
     let window = RENEWAL_WINDOW_END - RENEWAL_WINDOW_START;
     identity.renewal_time(RENEWAL_WINDOW_START + window * fraction)
@@ -244,8 +249,8 @@ async fn renew_by_key(
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
     let mut response = response.map_err(|_| timeout_error())??.into_inner();
 
-    // The recovery connection verifies the manager's certificate only partially, so keep the current root CAs. New ones
-    // are accepted later, over a fully verified connection.
+    // The recovery connection verifies the manager's certificate only partially, so keep the
+    // current root CAs. New ones are accepted later, over a fully verified connection.
     response.root_ca_pem.clone_from(&current.root_pem);
     Ok(response)
 }

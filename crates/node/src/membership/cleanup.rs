@@ -1,5 +1,5 @@
-//! Removes task containers, cluster networks and cluster state when the node leaves a cluster. Volumes, images,
-//! standalone containers and local networks are retained.
+//! Removes task containers, cluster networks and cluster state when the node leaves a cluster.
+//! Volumes, images, standalone containers and local networks are retained.
 
 use std::fmt::Display;
 
@@ -9,7 +9,8 @@ use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
 use crate::host::Host;
 use crate::network;
 
-/// Cleans up after the membership has stopped. Continues after a failed step and returns an error that lists all failures.
+/// Cleans up after the membership has stopped. Continues after a failed step and returns an error
+/// that lists all failures.
 pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     host.attachments.detach_all().await;
 

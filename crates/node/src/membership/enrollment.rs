@@ -1,5 +1,5 @@
-//! Obtains the first certificate of a joining node. Tries each specified manager until one issues it, and waits if the
-//! cluster has no leader.
+//! Obtains the first certificate of a joining node. Tries each specified manager until one issues
+//! it, and waits if the cluster has no leader.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,8 @@ use crate::host::Host;
 
 /// Timeout for a certificate request, after which the next manager is tried.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum time to retry while the managers have no leader. Short enough to report the cause before the client times out.
+/// Maximum time to retry while the managers have no leader. Short enough to report the cause before
+/// the client times out.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay between rounds of requests to all managers.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -136,7 +137,8 @@ async fn request_certificate(
     }
 }
 
-/// Replaces the `Unavailable` code, which the client would interpret as this daemon being unreachable.
+/// Replaces the `Unavailable` code, which the client would interpret as this daemon being
+/// unreachable.
 impl From<EnrollError> for Status {
     fn from(failure: EnrollError) -> Self {
         match failure {

@@ -1,4 +1,5 @@
-//! Implements `init`, which creates a cluster, and `join`, which joins one. A failed attempt leaves no state behind.
+//! Implements `init`, which creates a cluster, and `join`, which joins one. A failed attempt leaves
+//! no state behind.
 
 use std::time::{Duration, SystemTime};
 
@@ -127,7 +128,8 @@ impl Membership {
         let requested = with_routed_address(&self.host, requested, &request.remote_addrs).await;
         let mut settings = new_settings(&self.host, requested, 0)?;
 
-        // Check the address before contacting a manager, so that a bind failure does not leave a stale node in the cluster.
+        // Check the address before contacting a manager, so that a bind failure does not leave a
+        // stale node in the cluster.
         drop(bind_cluster_port(&settings).await.map_err(failed_precondition)?);
 
         let enrollment = enroll(&self.host, &request, &token).await?;
@@ -207,8 +209,8 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
     Ok((root, identity))
 }
 
-/// On a host with several addresses and no configured one, advertises the source address of the route to a manager, as
-/// Docker does.
+/// On a host with several addresses and no configured one, advertises the source address of the
+/// route to a manager, as Docker does.
 async fn with_routed_address(
     host: &Host,
     mut requested: RequestedAddresses,
@@ -228,7 +230,8 @@ async fn with_routed_address(
     requested
 }
 
-/// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0 selects the default.
+/// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0
+/// selects the default.
 fn new_settings(
     host: &Host,
     requested: RequestedAddresses,

@@ -1,4 +1,5 @@
-//! Applies the cluster's key settings to the secrets on this node's disk: autolock, the recovery key and store key rotation.
+//! Applies the cluster's key settings to the secrets on this node's disk: autolock, the recovery
+//! key and store key rotation.
 
 use std::sync::Arc;
 

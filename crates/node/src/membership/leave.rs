@@ -1,5 +1,5 @@
-//! Leaves a cluster. A worker leaves immediately. A manager leaves only with `--force`, and reports the impact on the
-//! remaining managers.
+//! Leaves a cluster. A worker leaves immediately. A manager leaves only with `--force`, and reports
+//! the impact on the remaining managers.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use tonic::{Code, Status};
 use crate::membership::cleanup::clean_up;
 use crate::membership::{LockedState, Member, Membership};
 
-/// Timeout for the leader to remove this node from the voters, after which the node leaves regardless. Long enough to
-/// cover an election.
+/// Timeout for the leader to remove this node from the voters, after which the node leaves
+/// regardless. Long enough to cover an election.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a pending role change to complete.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +39,8 @@ enum RemovalError {
 }
 
 impl Membership {
-    /// Leaves the cluster and cleans up. Returns a warning about the impact on the cluster, or an empty string.
+    /// Leaves the cluster and cleans up. Returns a warning about the impact on the cluster, or an
+    /// empty string.
     pub async fn leave(&self, force: bool) -> Result<String, Status> {
         let mut current_member = self.member.lock().await;
         if let Some(locked) = self.locked_state() {
@@ -119,8 +120,8 @@ impl QuorumImpact {
     }
 }
 
-/// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a recently demoted node
-/// leaves as a worker.
+/// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a
+/// recently demoted node leaves as a worker.
 async fn manager_after_role_change(member: &Member) -> Option<(Manager, QuorumImpact)> {
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     loop {
@@ -174,7 +175,8 @@ async fn other_manager_addrs(member: &Member, local_addr: &str) -> Vec<String> {
     addrs.into_iter().filter(|addr| addr != local_addr).collect()
 }
 
-/// Returns Docker's error for a manager that leaves without `--force`, extended with the manager counts.
+/// Returns Docker's error for a manager that leaves without `--force`, extended with the manager
+/// counts.
 fn leave_error(impact: &QuorumImpact) -> String {
     let removal = &impact.removal;
     let effect = if impact.is_role_changing {

@@ -1,4 +1,5 @@
-//! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the local manager.
+//! Tracks the known managers: addresses reported by the cluster, addresses announced since, and the
+//! local manager.
 
 use swarm_access::managers::address_book::AddressBook;
 use swarm_api::id::{Id, IdBuf};
@@ -33,7 +34,8 @@ impl KnownManagers {
             state,
             settings: Mutex::new(settings),
             local_manager: Mutex::new(None),
-            // Empty until `publish_addresses`, because the local manager must not be called before it has started.
+            // Empty until `publish_addresses`, because the local manager must not be called before
+            // it has started.
             addresses: watch::Sender::new(Vec::new()),
         }
     }
@@ -73,7 +75,8 @@ impl KnownManagers {
         Ok(manager)
     }
 
-    /// Removes and returns the local manager, so that the caller can shut it down without holding the mutex.
+    /// Removes and returns the local manager, so that the caller can shut it down without holding
+    /// the mutex.
     pub async fn take_local_manager(&self) -> Option<Manager> {
         self.local_manager.lock().await.take()
     }
@@ -107,8 +110,8 @@ impl KnownManagers {
         }
     }
 
-    /// Publishes the addresses reported by the cluster and the addresses of relocated managers. Includes this node's
-    /// address only while its manager is running.
+    /// Publishes the addresses reported by the cluster and the addresses of relocated managers.
+    /// Includes this node's address only while its manager is running.
     pub async fn publish_addresses(&self) {
         let has_local_manager = self.local_manager().await.is_some();
         let settings = self.settings.lock().await;

@@ -1,4 +1,5 @@
-//! A running cluster member: the listener for other nodes, the agent and, on a manager node, the manager.
+//! A running cluster member: the listener for other nodes, the agent and, on a manager node, the
+//! manager.
 //!
 //! The member applies updates from the managers to its role, the manager list and the root CAs.
 
@@ -110,7 +111,8 @@ impl Member {
         Ok(member)
     }
 
-    /// Starts a membership with a new identity, as a manager if `mode` is set and otherwise as a worker.
+    /// Starts a membership with a new identity, as a manager if `mode` is set and otherwise as a
+    /// worker.
     pub async fn start(
         host: &Arc<Host>,
         identity: Identity,
@@ -225,7 +227,8 @@ impl Member {
         self.tracker.spawn(port.serve(listener));
     }
 
-    /// Publishes the manager addresses and spawns the tasks that apply session updates and renew the certificate.
+    /// Publishes the manager addresses and spawns the tasks that apply session updates and renew
+    /// the certificate.
     async fn spawn_background_tasks(&self) {
         self.inner.managers.publish_addresses().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
@@ -295,7 +298,8 @@ impl Member {
         self.inner.agent.fetcher()
     }
 
-    /// Stops the membership's services. Containers keep running, and [`Member::resume`] resumes the membership.
+    /// Stops the membership's services. Containers keep running, and [`Member::resume`] resumes the
+    /// membership.
     pub async fn stop(&self) {
         let MemberInner { host, managers, agent, cancel, .. } = &*self.inner;
 

@@ -1,5 +1,5 @@
-//! Relocates the node when the host's address changes at runtime. The membership is stopped and resumed at the new
-//! address, as on a restart. Containers keep running.
+//! Relocates the node when the host's address changes at runtime. The membership is stopped and
+//! resumed at the new address, as on a restart. Containers keep running.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Interval between checks of the host's addresses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of consecutive checks that must agree before the node is relocated. An address can disappear briefly, for
-/// example during a DHCP renewal.
+/// Number of consecutive checks that must agree before the node is relocated. An address can
+/// disappear briefly, for example during a DHCP renewal.
 const REQUIRED_CHECKS: u32 = 3;
 
 impl Membership {
@@ -52,8 +52,8 @@ impl Membership {
         let identity = Identity::clone(&member.identity());
         let mut settings = member.settings().await;
 
-        // Save the addresses before resuming. On a host with several interfaces, autodetection would fail and keep the
-        // old address.
+        // Save the addresses before resuming. On a host with several interfaces, autodetection
+        // would fail and keep the old address.
         addresses.write_to(&mut settings);
         self.host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
         *current_member = Some(Member::resume(&self.host, identity, settings).await?);
@@ -64,8 +64,8 @@ impl Membership {
 /// Detects a stable change of the host's address.
 #[derive(Default)]
 struct AddressWatcher {
-    /// The node's address and the interface on which it was last observed. An address that was never on this host is
-    /// assumed to be forwarded to the host, for example by NAT, and is kept.
+    /// The node's address and the interface on which it was last observed. An address that was
+    /// never on this host is assumed to be forwarded to the host, for example by NAT, and is kept.
     last_seen: Option<InterfaceAddr>,
     /// Candidate addresses and the number of consecutive checks that found them.
     candidate: Option<(NodeAddresses, u32)>,
@@ -93,8 +93,8 @@ impl AddressWatcher {
             return None;
         }
 
-        // Only consider the same interface. While its link is down, the addresses of other interfaces are unreachable
-        // from other nodes.
+        // Only consider the same interface. While its link is down, the addresses of other
+        // interfaces are unreachable from other nodes.
         let candidates: Vec<InterfaceAddr> =
             interfaces.iter().filter(|(name, _)| name == interface_name).cloned().collect();
         let next = NodeAddresses::current(saved, flags, &candidates).ok()?;

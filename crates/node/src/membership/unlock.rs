@@ -1,4 +1,5 @@
-//! Autolock support. A locked manager rejects requests until it receives the unlock key. Its containers keep running.
+//! Autolock support. A locked manager rejects requests until it receives the unlock key. Its
+//! containers keep running.
 
 use anyhow::{Context, Result};
 use swarm_ca::{CertificateSubject, Identity, StoredIdentity, UnlockKey};
@@ -23,7 +24,8 @@ pub struct LockedState {
 }
 
 impl Membership {
-    /// Returns the identity if all keys are accessible. Otherwise marks the node as locked and returns `None`.
+    /// Returns the identity if all keys are accessible. Otherwise marks the node as locked and
+    /// returns `None`.
     pub(super) fn identity_or_mark_locked(
         &self,
         stored: StoredIdentity,

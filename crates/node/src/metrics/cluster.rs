@@ -1,4 +1,5 @@
-//! Cluster metrics, exported by each manager from its local state. Queries should use the maximum across managers.
+//! Cluster metrics, exported by each manager from its local state. Queries should use the maximum
+//! across managers.
 
 use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::{StackQuotaStatus, UpdateState};

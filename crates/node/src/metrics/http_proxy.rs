@@ -4,7 +4,8 @@ use swarm_agent::http_proxy::{ProcessMetrics, Report, RouteMetrics};
 use swarm_api::latency;
 use swarm_metrics::{Histogram, Metric};
 
-/// Only every fourth latency bucket is exported, so that bounds grow by a factor of four and a route has few series.
+/// Only every fourth latency bucket is exported, so that bounds grow by a factor of four and a
+/// route has few series.
 const BUCKET_STEP: usize = 4;
 const ROUTE_LABELS: [&str; 3] = ["service", "host", "path"];
 

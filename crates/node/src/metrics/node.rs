@@ -65,8 +65,8 @@ pub struct ProcessUsage {
 
 /// Length of a kernel clock tick in milliseconds.
 const CLOCK_TICK_MS: u64 = 10;
-/// Indexes of `utime` and `stime` in `/proc/PID/stat`, counted from the field after the parenthesized command name
-/// (proc_pid_stat(5)).
+/// Indexes of `utime` and `stime` in `/proc/PID/stat`, counted from the field after the
+/// parenthesized command name (proc_pid_stat(5)).
 const CPU_TIME_FIELDS: [usize; 2] = [11, 12];
 
 impl ProcessUsage {

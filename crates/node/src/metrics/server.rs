@@ -1,7 +1,8 @@
 //! HTTP server for the metrics endpoint.
 //!
-//! On a loopback address, the endpoint uses plain HTTP and requires authentication only if a token is configured. On any
-//! other address, it uses TLS and requires either a client certificate, like the Docker API, or the token.
+//! On a loopback address, the endpoint uses plain HTTP and requires authentication only if a token
+//! is configured. On any other address, it uses TLS and requires either a client certificate, like
+//! the Docker API, or the token.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -37,7 +38,8 @@ const OPENMETRICS_CONTENT_TYPE: HeaderValue =
 const METRICS_PATH: &str = "/metrics";
 /// Maximum number of concurrent connections. Each scraper needs only one.
 const MAX_CONNECTIONS: usize = 64;
-/// Maximum number of connections from one address. Unauthenticated connections are evicted to admit new ones.
+/// Maximum number of connections from one address. Unauthenticated connections are evicted to admit
+/// new ones.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
 /// Connections are closed after this duration regardless of activity. Scrapers reconnect.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(120);

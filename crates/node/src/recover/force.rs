@@ -1,4 +1,5 @@
-//! `--force-new-cluster`: turns a surviving manager into the only manager, preserving its node ID and all of its state.
+//! `--force-new-cluster`: turns a surviving manager into the only manager, preserving its node ID
+//! and all of its state.
 
 use std::fs;
 use std::io;
@@ -20,9 +21,11 @@ use crate::state::{StateDir, file};
 /// Error message returned on a worker.
 pub const NOT_A_MANAGER: &str = "this node is a worker: only managers store the cluster state, so \
                                  run this command on a manager";
-/// Marker file in the new store directory, created after the store, identity and settings have been written.
+/// Marker file in the new store directory, created after the store, identity and settings have been
+/// written.
 const READY_MARKER: &str = "ready";
-/// Marker file that prevents a `--force-new-cluster` flag left on the command line from taking effect again.
+/// Marker file that prevents a `--force-new-cluster` flag left on the command line from taking
+/// effect again.
 const DONE_MARKER: &str = "forced-new-cluster";
 
 /// Address overrides specified by the user.
@@ -47,7 +50,8 @@ pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<
     Ok(file::write(state.root(), DONE_MARKER, b"")?)
 }
 
-/// Converts this node into the only manager. Requires exclusive access to the state directory and performs blocking I/O.
+/// Converts this node into the only manager. Requires exclusive access to the state directory and
+/// performs blocking I/O.
 pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     let Some(stored) = state.identity()? else {
         bail!("this node is not part of a cluster: no existing state to create a new cluster from");
@@ -97,8 +101,8 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     finish_store_swap(state)
 }
 
-/// Replaces the old store with the new store if the new store is complete, keeping the old store as a backup. Also
-/// called at startup to finish an interrupted replacement.
+/// Replaces the old store with the new store if the new store is complete, keeping the old store as
+/// a backup. Also called at startup to finish an interrupted replacement.
 pub fn finish_store_swap(state: &StateDir) -> Result<()> {
     let raft = state.raft_dir();
     let staging = raft.with_extension("new");
@@ -116,7 +120,8 @@ pub fn finish_store_swap(state: &StateDir) -> Result<()> {
     remove_file(&raft.join(READY_MARKER))
 }
 
-/// Applies the address overrides to `settings`. If the node listens on its advertised address, both addresses are updated.
+/// Applies the address overrides to `settings`. If the node listens on its advertised address, both
+/// addresses are updated.
 fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Result<Settings> {
     let interfaces = interface_addrs();
     let old_advertise: SocketAddr =

@@ -1,4 +1,5 @@
-//! `swarmd inspect` (invoked by `swarmctl cluster snapshot inspect`): summarizes a snapshot offline without revealing secrets.
+//! `swarmd inspect` (invoked by `swarmctl cluster snapshot inspect`): summarizes a snapshot offline
+//! without revealing secrets.
 
 use std::io::{self, Write};
 

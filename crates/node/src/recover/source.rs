@@ -33,8 +33,8 @@ pub fn read(args: &Args, local_state: &StateDir, options: &RecoverArgs) -> Resul
     result.with_context(|| from.display().to_string())
 }
 
-/// Reads a snapshot. Tries the locally stored recovery key first unless `key_file` is specified, and otherwise requires
-/// a key from the user.
+/// Reads a snapshot. Tries the locally stored recovery key first unless `key_file` is specified,
+/// and otherwise requires a key from the user.
 pub fn read_snapshot(
     local_state: &StateDir,
     file: &Path,
@@ -54,8 +54,8 @@ pub fn read_snapshot(
     Ok(RecoveredState::from_snapshot(file, &key)?)
 }
 
-/// Reads a manager's state from the daemon state directory or its cluster subdirectory. Only a temporary copy of the
-/// store is opened.
+/// Reads a manager's state from the daemon state directory or its cluster subdirectory. Only a
+/// temporary copy of the store is opened.
 fn read_state_dir(
     local_state: &StateDir,
     from: &Path,

@@ -29,7 +29,8 @@ pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionSta
         return Caller::from_address(Tier::Anonymous, remote.ip());
     };
 
-    // A demoted manager still has a manager certificate. Without a session, only the certificate can be checked.
+    // A demoted manager still has a manager certificate. Without a session, only the certificate
+    // can be checked.
     let is_listed = session
         .message
         .as_ref()
@@ -64,13 +65,14 @@ pub fn request_owner<B>(
         return BudgetOwner::Forwarded(caller);
     }
 
-    // Give session RPCs a separate budget. Users can cause a node to open streams, for example for logs, and these must
-    // not exhaust the budget that its heartbeats use.
+    // Give session RPCs a separate budget. Users can cause a node to open streams, for example for
+    // logs, and these must not exhaust the budget that its heartbeats use.
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
 
-    // A move uses as much CPU time as it can get, which must not throttle the node's other requests and its connections.
+    // A move uses as much CPU time as it can get, which must not throttle the node's other requests
+    // and its connections.
     if request.uri().path() == TRANSFER_PATH {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("transfers of {peer}")));
     }
@@ -84,7 +86,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the owner of a request from node `id` with a header that names a viewer. Only `m1` is a current manager.
+    /// Returns the owner of a request from node `id` with a header that names a viewer. Only `m1`
+    /// is a current manager.
     fn owner(id: &str, role: Option<NodeRole>, path: &str) -> BudgetOwner {
         let mut message = SessionMessage::default();
         message.managers.push(Default::default());

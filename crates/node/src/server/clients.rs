@@ -1,7 +1,7 @@
 //! gRPC server for remote `swarmctl` clients, which share ports with Docker clients.
 //!
-//! Every RPC has an authorization rule. Managers enforce the rules of manager services, and this module enforces the
-//! rules of node services.
+//! Every RPC has an authorization rule. Managers enforce the rules of manager services, and this
+//! module enforces the rules of node services.
 
 use std::convert::Infallible;
 use std::future::ready;

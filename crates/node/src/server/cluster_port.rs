@@ -1,5 +1,6 @@
-//! The mTLS port for other nodes. Any host can connect, because a joining node has no certificate yet. Handshakes and
-//! anonymous requests run on dedicated threads, so that a flood does not delay heartbeats or Raft messages.
+//! The mTLS port for other nodes. Any host can connect, because a joining node has no certificate
+//! yet. Handshakes and anonymous requests run on dedicated threads, so that a flood does not delay
+//! heartbeats or Raft messages.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use super::connection::{ConnectionInfo, ConnectionLimits, LimitedConnection};
 use super::grpc::{self, Http2Server, Keepalive};
 use super::router::Router;
 
-/// Maximum number of concurrent handshakes, sized for all nodes of a cluster reconnecting simultaneously.
+/// Maximum number of concurrent handshakes, sized for all nodes of a cluster reconnecting
+/// simultaneously.
 const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of concurrent handshakes from one address.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
@@ -100,16 +102,16 @@ impl ClusterPort {
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
 
-        // The manager list may change while the connection is open, so the connection's budget depends only on the
-        // certificate. Each request's budget is selected with the current list.
+        // The manager list may change while the connection is open, so the connection's budget
+        // depends only on the certificate. Each request's budget is selected with the current list.
         let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
         let account = self.budgets.account(peer);
         let http2 =
             Http2Server { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
         let serving = http2.serve(connection, move |request| self.handle_request(&info, request));
 
-        // Handle eviction outside the budget, because a throttled connection would detect it late and hold its memory
-        // until then.
+        // Handle eviction outside the budget, because a throttled connection would detect it late
+        // and hold its memory until then.
         evicted.run_until_cancelled(serving).await;
     }
 
@@ -155,8 +157,9 @@ impl ClusterPort {
 
         match callers::request_owner(info.caller(), self.peer_caller(info), &mut request) {
             BudgetOwner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
-                // The connection carries requests that a manager forwards for its users. Their budgets limit the number
-                // of such connections, so it does not count against the manager's limit.
+                // The connection carries requests that a manager forwards for its users. Their
+                // budgets limit the number of such connections, so it does not count against the
+                // manager's limit.
                 info.release_permit();
                 let account = self.budgets.account(caller);
                 Either::Left(grpc::relay(account.clone(), grpc::call(account, router, request)))

@@ -1,7 +1,7 @@
 //! Connection limits and timeouts for the cluster port.
 //!
-//! Any host can connect, because a joining node has no certificate yet. Per-origin limits prevent a single host from
-//! exhausting the available connections.
+//! Any host can connect, because a joining node has no certificate yet. Per-origin limits prevent a
+//! single host from exhausting the available connections.
 
 use std::any::Any;
 use std::io;
@@ -20,11 +20,13 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::codegen::http::Extensions;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Maximum number of anonymous connections, sized for all nodes of a cluster joining or rejoining simultaneously.
+/// Maximum number of anonymous connections, sized for all nodes of a cluster joining or rejoining
+/// simultaneously.
 const MAX_ANONYMOUS_CONNECTIONS: usize = 512;
 /// Maximum number of anonymous connections from one address, which may be shared by an entire site.
 const MAX_ANONYMOUS_PER_ADDRESS: usize = 64;
-/// Maximum number of connections per node, excluding connections that a manager opens for its users.
+/// Maximum number of connections per node, excluding connections that a manager opens for its
+/// users.
 const MAX_CONNECTIONS_PER_NODE: usize = 1024;
 /// A connection is closed if it sends no request within this timeout.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +52,8 @@ impl ConnectionLimits {
         }
     }
 
-    /// Applies the connection limits and timeouts to `connection`. Returns `None` if too many connections of this kind are open.
+    /// Applies the connection limits and timeouts to `connection`. Returns `None` if too many
+    /// connections of this kind are open.
     pub fn admit(&self, connection: Connection, remote: SocketAddr) -> Option<LimitedConnection> {
         let caller = connection.connect_info();
         // The permits of the two limits have different types, and only need to be dropped.
@@ -105,8 +108,8 @@ impl ConnectionInfo {
 
     /// Records a request and adds the caller and remote address to `extensions`.
     ///
-    /// Returns `None` for nodes, which keep their connection for later requests. For other callers, returns a guard that
-    /// records the completion of the response on drop.
+    /// Returns `None` for nodes, which keep their connection for later requests. For other callers,
+    /// returns a guard that records the completion of the response on drop.
     pub fn start_request(self, extensions: &mut Extensions) -> Option<RequestGuard> {
         self.activity.mark_busy();
 

@@ -1,7 +1,8 @@
 //! Charges the memory of a decoded gRPC request to its caller, before the request is decoded.
 //!
-//! The encoded size is not enough: an empty element of a repeated field has two bytes on the wire, and can take kilobytes in
-//! memory. The estimate follows the message descriptors and is accurate within a small factor.
+//! The encoded size is not enough: an empty element of a repeated field has two bytes on the wire,
+//! and can take kilobytes in memory. The estimate follows the message descriptors and is accurate
+//! within a small factor.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -102,13 +103,15 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
     sizes.sum()
 }
 
-/// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
+/// Returns the request message fields for the RPC at `path`, or `None` if its service is not
+/// checked.
 fn request_fields(path: &str) -> Option<&'static HashMap<usize, FieldLayout>> {
     let method = swarm_rpc::schema::method(path).filter(|method| method.has_large_requests)?;
     SCHEMA.get(method.request_type)
 }
 
-/// Estimates the decoded size of all repeated field elements in bytes. Returns `None` if the message is malformed.
+/// Estimates the decoded size of all repeated field elements in bytes. Returns `None` if the
+/// message is malformed.
 fn estimate_decoded_size(
     fields: &HashMap<usize, FieldLayout>,
     mut data: &[u8],
@@ -145,7 +148,8 @@ fn estimate_decoded_size(
     Some(total)
 }
 
-/// Reads a body that has at most one message. The caller's budget has already limited the length in its prefix.
+/// Reads a body that has at most one message. The caller's budget has already limited the length in
+/// its prefix.
 async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
     let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -162,7 +166,8 @@ async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
     Ok(buffer)
 }
 
-/// Reserves the memory for decoding `request` in the budget of `account`, and returns the unchanged request.
+/// Reserves the memory for decoding `request` in the budget of `account`, and returns the unchanged
+/// request.
 ///
 /// # Errors
 ///
@@ -203,7 +208,8 @@ mod tests {
         [&[0][..], &(message.len() as u32).to_be_bytes()[..], message].concat()
     }
 
-    /// Sends an operator's `BatchUpdateServices` request, and returns the body that its handler receives.
+    /// Sends an operator's `BatchUpdateServices` request, and returns the body that its handler
+    /// receives.
     async fn send(body: Vec<u8>) -> Result<Vec<u8>, Code> {
         let budgets = Budgets::with_runtime(tokio::runtime::Handle::current());
         let account = budgets.account(Caller::new(Tier::Operator, "client ci"));
@@ -225,7 +231,8 @@ mod tests {
     async fn rejects_small_request_that_decodes_to_gigabytes() {
         let empty_services = [0x12_u8, 0].repeat(1_000_000);
         assert_eq!(send(framed(&empty_services)).await, Err(Code::ResourceExhausted));
-        // Reject a second message and an element that overruns its parent, because the decoder would read both.
+        // Reject a second message and an element that overruns its parent, because the decoder
+        // would read both.
         let second = [framed(&[]), framed(&empty_services)].concat();
         assert_eq!(send(second).await, Err(Code::InvalidArgument));
         assert_eq!(send(framed(&[0x12, 2, 0x0a, 2, 0x0a, 0])).await, Err(Code::InvalidArgument));

@@ -1,4 +1,5 @@
-//! Serves gRPC on one connection. The caller's account determines the HTTP/2 settings, the thread pool and the budget.
+//! Serves gRPC on one connection. The caller's account determines the HTTP/2 settings, the thread
+//! pool and the budget.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -30,14 +31,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_ANONYMOUS_STREAMS: u32 = 4;
 /// Maximum header list size of an anonymous request, in bytes.
 const MAX_ANONYMOUS_HEADER_BYTES: u32 = 4 << 10;
-/// Default HTTP/2 flow control window in bytes. Bounds the request data that no handler has read yet.
+/// Default HTTP/2 flow control window in bytes. Bounds the request data that no handler has read
+/// yet.
 const SMALL_WINDOW: u32 = 65_535;
-/// Connection window for read-only callers, in bytes. The `h2` crate charges 512 bytes for each unread small frame and
-/// closes the connection if the window is exceeded, so the window must cover one frame per stream.
+/// Connection window for read-only callers, in bytes. The `h2` crate charges 512 bytes for each
+/// unread small frame and closes the connection if the window is exceeded, so the window must cover
+/// one frame per stream.
 const READ_ONLY_WINDOW: u32 = 256 << 10;
 /// Response bytes buffered per stream for callers with a small budget.
 const SMALL_SEND_BUFFER: usize = 16 << 10;
-/// Streams allowed above the request limit, so that a caller gets an error instead of queueing silently.
+/// Streams allowed above the request limit, so that a caller gets an error instead of queueing
+/// silently.
 const EXTRA_STREAMS: u32 = 64;
 
 /// Ping settings that detect a dead peer.
@@ -57,7 +61,8 @@ pub struct Http2Server {
 }
 
 impl Http2Server {
-    /// Passes each request on `stream` to `handler` until the connection closes. Dropping the future closes it.
+    /// Passes each request on `stream` to `handler` until the connection closes. Dropping the
+    /// future closes it.
     pub async fn serve<S, H, F>(self, stream: S, handler: H)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -150,8 +155,8 @@ where
 
 /// Runs `response` and polls its body in a task charged to `account`, and relays the frames.
 ///
-/// A forwarded request arrives on a manager's connection, so it would otherwise run on the threads that serve
-/// heartbeats. The task is aborted when the returned response is dropped.
+/// A forwarded request arrives on a manager's connection, so it would otherwise run on the threads
+/// that serve heartbeats. The task is aborted when the returned response is dropped.
 pub async fn relay(
     account: Account,
     response: impl Future<Output = Response<Body>> + Send + 'static,

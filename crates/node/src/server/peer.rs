@@ -1,7 +1,7 @@
 //! Identifies the peer of a Unix socket connection.
 //!
-//! A container can reach the node's sockets through paths that were not anticipated when it was created, so its mounts
-//! alone cannot determine its access.
+//! A container can reach the node's sockets through paths that were not anticipated when it was
+//! created, so its mounts alone cannot determine its access.
 
 use std::os::fd::AsFd;
 
@@ -17,7 +17,8 @@ use tokio::net::UnixStream;
 pub struct Peer {
     /// ID of the container that the process belongs to, if any.
     pub container: Option<String>,
-    /// Access level on this node. Host processes have full access because the socket's file mode has already authorized them.
+    /// Access level on this node. Host processes have full access because the socket's file mode
+    /// has already authorized them.
     pub access: DockerSocket,
 }
 
@@ -35,7 +36,8 @@ impl Peer {
 pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     let host = Peer { container: None, access: DockerSocket::Full };
 
-    // A missing or zero PID indicates a process outside the daemon's PID namespace. Container processes are always inside it.
+    // A missing or zero PID indicates a process outside the daemon's PID namespace. Container
+    // processes are always inside it.
     let pid = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0);
     let Some(pid) = pid else { return host };
 
@@ -49,8 +51,8 @@ pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     }
 }
 
-/// Returns whether the connecting process has exited. In that case, another process may have inherited the connection
-/// and the PID may have been reused, so lookups by PID cannot be trusted.
+/// Returns whether the connecting process has exited. In that case, another process may have
+/// inherited the connection and the PID may have been reused, so lookups by PID cannot be trusted.
 fn has_exited(stream: impl AsFd) -> bool {
     let process = match getsockopt(&stream, sockopt::PeerPidfd) {
         Ok(process) => process,

@@ -1,5 +1,5 @@
-//! Routes each RPC to a node service or to the local manager, if there is one. The manager routes are swapped on
-//! promotion and demotion without restarting the listeners.
+//! Routes each RPC to a node service or to the local manager, if there is one. The manager routes
+//! are swapped on promotion and demotion without restarting the listeners.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -78,8 +78,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Creates a router that sends requests matching one of `node_prefixes` to `node_routes`, and all other requests to
-    /// the manager. Must be called on the daemon's main runtime.
+    /// Creates a router that sends requests matching one of `node_prefixes` to `node_routes`, and
+    /// all other requests to the manager. Must be called on the daemon's main runtime.
     pub fn new(
         node_routes: Routes,
         node_prefixes: &[&'static str],
@@ -142,7 +142,8 @@ impl Service<Request<Body>> for Router {
         let path = normalize_path(request.uri().path());
         let start = Instant::now();
 
-        // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must not run on an API pool.
+        // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must
+        // not run on an API pool.
         let is_membership_call = path.starts_with(NODE_CONTROL_PREFIX)
             && required_role(path) == Some(RequiredRole::LocalRoot);
         let runtime = is_membership_call.then(|| self.main_runtime.clone());

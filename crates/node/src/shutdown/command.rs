@@ -1,5 +1,5 @@
-//! `swarmd shutdown`, which the init system runs when the host shuts down. Asks the daemon to stop all containers, or
-//! stops them itself if the daemon is not running or does not respond.
+//! `swarmd shutdown`, which the init system runs when the host shuts down. Asks the daemon to stop
+//! all containers, or stops them itself if the daemon is not running or does not respond.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -38,11 +38,13 @@ const STATE_DIR_FILE: &str = "state-dir";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before checking again for a daemon that is starting or exiting.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Time that each progress report adds to systemd's stop timeout. Covers taking over from a hung daemon.
+/// Time that each progress report adds to systemd's stop timeout. Covers taking over from a hung
+/// daemon.
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(180);
 
-/// Records the state directory in the run directory. The command then finds the containers even if the daemon's flags are
-/// in its service definition, or the configuration file has since been changed.
+/// Records the state directory in the run directory. The command then finds the containers even if
+/// the daemon's flags are in its service definition, or the configuration file has since been
+/// changed.
 pub fn record_state_dir(args: &Args) {
     let path = std::path::absolute(&args.state_dir);
     let file = args.run_dir.join(STATE_DIR_FILE);
@@ -107,7 +109,8 @@ async fn stop_containers(
     stop_directly(args, config, budgets, cancel).await
 }
 
-/// Returns the daemon's last progress report, or `None` if there is no daemon that can complete the shutdown.
+/// Returns the daemon's last progress report, or `None` if there is no daemon that can complete the
+/// shutdown.
 async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
     let socket = socket_path(host)?;
     let Some(pid) = daemon_pid(&socket).await? else { return Ok(None) };
@@ -129,7 +132,8 @@ async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
         Err(status) => tracing::warn!(error = status.message(), "the daemon failed; killing it"),
     }
 
-    // The daemon holds the lock of the state directory. If it has exited, its PID may belong to another process.
+    // The daemon holds the lock of the state directory. If it has exited, its PID may belong to
+    // another process.
     if pid > 0 && daemon_pid(&socket).await? == Some(pid) {
         kill(Pid::from_raw(pid), Signal::SIGKILL).context("failed to kill the daemon")?;
     }
@@ -140,7 +144,8 @@ async fn connect(host: &str) -> Result<Channel, tonic::transport::Error> {
     Endpoint::new(host.to_owned())?.connect().await
 }
 
-/// Returns the PID of the process that listens on the socket, which is 0 if it is in another PID namespace.
+/// Returns the PID of the process that listens on the socket, which is 0 if it is in another PID
+/// namespace.
 async fn daemon_pid(socket: &Path) -> Result<Option<i32>> {
     match UnixStream::connect(socket).await {
         Ok(stream) => Ok(Some(stream.peer_cred()?.pid().unwrap_or_default())),
@@ -180,7 +185,8 @@ async fn stop_directly(
     Ok(follow(progress.map(Ok)).await?)
 }
 
-/// Logs the progress and extends systemd's timeout until the shutdown has finished. Returns the last report.
+/// Logs the progress and extends systemd's timeout until the shutdown has finished. Returns the
+/// last report.
 async fn follow(
     mut reports: impl Stream<Item = Result<ShutdownProgress, Status>> + Unpin,
 ) -> Result<ShutdownProgress, Status> {

@@ -1,7 +1,8 @@
-//! Key file for the manager's encrypted store. It contains the epoch of the newest key, followed by the keys from newest
-//! to oldest. There are multiple keys only during a rotation.
+//! Key file for the manager's encrypted store. It contains the epoch of the newest key, followed by
+//! the keys from newest to oldest. There are multiple keys only during a rotation.
 //!
-//! The file is stored in the vault and is encrypted while autolock is enabled. All functions perform blocking I/O.
+//! The file is stored in the vault and is encrypted while autolock is enabled. All functions
+//! perform blocking I/O.
 
 use std::io;
 
@@ -47,8 +48,8 @@ impl DataKeyFile {
         Ok(file)
     }
 
-    /// Starts or resumes a rotation and returns the key to re-encrypt the store with. A new key is added to the file
-    /// first. Returns `None` if the only key belongs to `epoch` or a later epoch.
+    /// Starts or resumes a rotation and returns the key to re-encrypt the store with. A new key is
+    /// added to the file first. Returns `None` if the only key belongs to `epoch` or a later epoch.
     pub fn start_rotation(self, vault: &Vault, epoch: u64) -> Result<Option<DataKey>, VaultError> {
         if self.keys.is_rotating() {
             return Ok(Some(self.keys.current()));

@@ -1,5 +1,5 @@
-//! Small files that are readable only by root. Writes are atomic and durable: a reader observes either the old or the
-//! new content, even after a power loss. All functions perform blocking I/O.
+//! Small files that are readable only by root. Writes are atomic and durable: a reader observes
+//! either the old or the new content, even after a power loss. All functions perform blocking I/O.
 
 use std::fs;
 use std::io;

@@ -1,7 +1,7 @@
 //! Persistent node settings: the node's addresses and the known managers.
 //!
-//! The settings cannot be recovered from any other source, so a backup is stored next to the file. If either file is
-//! corrupt or missing, it is restored from the other.
+//! The settings cannot be recovered from any other source, so a backup is stored next to the file.
+//! If either file is corrupt or missing, it is restored from the other.
 
 use std::io;
 use std::path::Path;
@@ -33,8 +33,8 @@ pub struct Settings {
     pub flags: RequestedAddresses,
 }
 
-/// Addresses as specified by the user: IP addresses or interface names, with an optional port. Empty addresses are
-/// detected automatically.
+/// Addresses as specified by the user: IP addresses or interface names, with an optional port.
+/// Empty addresses are detected automatically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestedAddresses {
     pub listen: String,

@@ -1,10 +1,10 @@
-//! On-disk storage for node secrets. While autolock is enabled, secrets are encrypted with keys that are protected by
-//! the unlock key.
+//! On-disk storage for node secrets. While autolock is enabled, secrets are encrypted with keys
+//! that are protected by the unlock key.
 //!
-//! The unlock key wraps the node's lock keys, which are stored in a single file. A lock key wraps the secrets, which are
-//! stored in one file each. A new unlock key therefore takes effect by replacing a single file, and after a crash at any
-//! step every secret is readable with the keys in that file. Each secret file indicates whether it is wrapped. All
-//! functions perform blocking I/O.
+//! The unlock key wraps the node's lock keys, which are stored in a single file. A lock key wraps
+//! the secrets, which are stored in one file each. A new unlock key therefore takes effect by
+//! replacing a single file, and after a crash at any step every secret is readable with the keys in
+//! that file. Each secret file indicates whether it is wrapped. All functions perform blocking I/O.
 
 use std::fs;
 use std::io;
@@ -43,9 +43,11 @@ pub enum VaultError {
 struct LockKeysFile {
     /// Version of the last applied cluster settings.
     version: u64,
-    /// Hex-encoded lock keys, wrapped by the unlock key. The current key is first. Empty if autolock is disabled.
+    /// Hex-encoded lock keys, wrapped by the unlock key. The current key is first. Empty if
+    /// autolock is disabled.
     keys: Vec<String>,
-    /// Whether a key change is in progress, so that some secrets may not be wrapped by the first key yet.
+    /// Whether a key change is in progress, so that some secrets may not be wrapped by the first
+    /// key yet.
     rotating: bool,
 }
 
@@ -79,7 +81,8 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// Creates a vault that stores the files `secret_names` in `dir` and the node identity in `identity_dir`.
+    /// Creates a vault that stores the files `secret_names` in `dir` and the node identity in
+    /// `identity_dir`.
     pub fn new(dir: &Path, identity_dir: &Path, secret_names: &'static [&'static str]) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -159,7 +162,8 @@ impl Vault {
         match serde_json::from_slice(&bytes) {
             Ok(file) => Ok(file),
             Err(_) if self.is_locked()? => Err(self.corrupt_error()),
-            // All secrets are readable without the file, and the manager rewrites it from the cluster settings.
+            // All secrets are readable without the file, and the manager rewrites it from the
+            // cluster settings.
             Err(error) => {
                 let path = self.dir.join(LOCK_KEYS_FILE);
                 tracing::warn!(
@@ -195,9 +199,9 @@ impl Vault {
         Ok(self.read_lock_keys_file()?.version)
     }
 
-    /// Applies the autolock setting from version `version` of the cluster settings: wraps all secrets under
-    /// `unlock_key`, or unwraps them if it is `None`. The change is durable on return. After a failure, the next call
-    /// completes the change.
+    /// Applies the autolock setting from version `version` of the cluster settings: wraps all
+    /// secrets under `unlock_key`, or unwraps them if it is `None`. The change is durable on
+    /// return. After a failure, the next call completes the change.
     pub fn set_autolock(
         &self,
         version: u64,
@@ -250,7 +254,8 @@ impl Vault {
         Ok(())
     }
 
-    /// Reads every secret with `keys` and writes it back wrapped with `wrap_key`, or unwrapped if that is `None`.
+    /// Reads every secret with `keys` and writes it back wrapped with `wrap_key`, or unwrapped if
+    /// that is `None`.
     fn rewrap_secrets(
         &self,
         wrap_key: Option<&WrapKey>,
@@ -276,7 +281,8 @@ impl Vault {
         state.autolock.as_ref().map(|autolock| autolock.lock_keys.clone()).unwrap_or_default()
     }
 
-    /// Loads the node identity, without its private key if the key is locked. Returns `None` if there is no identity.
+    /// Loads the node identity, without its private key if the key is locked. Returns `None` if
+    /// there is no identity.
     pub fn identity(&self) -> Result<Option<StoredIdentity>, VaultError> {
         Ok(Identity::load_locked(&self.identity_dir, &self.lock_keys())?)
     }

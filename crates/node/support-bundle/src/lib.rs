@@ -1,4 +1,5 @@
-//! Collects this node's part of a support bundle. It uses only local state, so it does not require a quorum.
+//! Collects this node's part of a support bundle. It uses only local state, so it does not require
+//! a quorum.
 //!
 //! - `state`, `spec`: cluster objects and containers, reduced to an allow-list of fields.
 //! - `logs`, `system`: logs and kernel settings, read with the limits of `source`.

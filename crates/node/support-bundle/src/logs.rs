@@ -1,7 +1,7 @@
 //! The logs of the daemon, its helpers and the kernel. Container logs are never included.
 //!
-//! Helpers inherit the daemon's standard error, so the journal or the file that it refers to also has their messages and
-//! those of earlier runs.
+//! Helpers inherit the daemon's standard error, so the journal or the file that it refers to also
+//! has their messages and those of earlier runs.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -53,8 +53,9 @@ fn unit_name(cgroups: &str) -> &str {
     cgroups.rsplit(['/', '\n']).find(|name| name.ends_with(".service")).unwrap_or(UNIT)
 }
 
-/// Selects the unit's standard output and systemd's messages about the unit. `--unit` would also select the output of
-/// containers, which the daemon sends to the journal for the `journald` and `syslog` drivers.
+/// Selects the unit's standard output and systemd's messages about the unit. `--unit` would also
+/// select the output of containers, which the daemon sends to the journal for the `journald` and
+/// `syslog` drivers.
 fn journal_args(unit: &str) -> Vec<String> {
     let options = ["--no-pager", "--output=short-iso-precise", "--lines", JOURNAL_LINES];
 

@@ -1,4 +1,5 @@
-//! Removes secrets from free text, such as logs and error messages, to which an allow-list cannot apply.
+//! Removes secrets from free text, such as logs and error messages, to which an allow-list cannot
+//! apply.
 
 use std::io;
 use std::ops::Range;
@@ -20,7 +21,8 @@ const PATTERNS: [&str; 7] = [
     // The error of an unhealthy task ends with output of the container.
     r"unhealthy container: (?:exit code -?[0-9]+|timed out): (.+)",
 ];
-/// Maximum total size of the values to search for, in bytes. The automaton takes tens of bytes for each.
+/// Maximum total size of the values to search for, in bytes. The automaton takes tens of bytes for
+/// each.
 const MAX_VALUES_SIZE: usize = 1 << 20;
 
 /// Replaces known secret values, and text that has the form of a secret.
@@ -52,7 +54,8 @@ impl Scrubber {
 
     /// Removes the known values and the matches of the patterns.
     pub fn scrub(&self, text: &str) -> String {
-        // Both are matched against the original text, because one replacement could hide the other match.
+        // Both are matched against the original text, because one replacement could hide the other
+        // match.
         let values = self.values.find_iter(text).map(|found| found.range());
         replace(text, self.find_patterns(text).into_iter().chain(values).collect())
     }

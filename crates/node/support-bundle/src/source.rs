@@ -19,8 +19,8 @@ const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 /// The name of a file in the report, and its contents or the reason why it is missing.
 pub type Output = (&'static str, io::Result<String>);
 
-/// Reads the complete lines within the last `limit` bytes of a file. A partial line could end with a part of a secret,
-/// which would not be recognized. Blocks.
+/// Reads the complete lines within the last `limit` bytes of a file. A partial line could end with
+/// a part of a secret, which would not be recognized. Blocks.
 pub fn read_tail(path: &Path, limit: u64) -> io::Result<String> {
     let mut file = File::open(path)?;
     let start = file.metadata()?.len().saturating_sub(limit);

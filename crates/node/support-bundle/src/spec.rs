@@ -1,4 +1,5 @@
-//! Copies of cluster objects that contain only the fields known to hold no secrets. New fields are omitted by default.
+//! Copies of cluster objects that contain only the fields known to hold no secrets. New fields are
+//! omitted by default.
 
 use std::collections::BTreeMap;
 
@@ -160,7 +161,8 @@ fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
     }
 }
 
-/// Copies a route without its middleware and the values of its headers, which may contain credentials.
+/// Copies a route without its middleware and the values of its headers, which may contain
+/// credentials.
 fn route(route: &HttpRoute) -> HttpRoute {
     HttpRoute { headers: keep_values(&route.headers, &[]), middleware: None, ..route.clone() }
 }

@@ -1,4 +1,5 @@
-//! The state of the cluster and of this node. Objects have the JSON format of `inspect`, where one exists.
+//! The state of the cluster and of this node. Objects have the JSON format of `inspect`, where one
+//! exists.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Kernel settings and the state of the host. The sources are an allow-list, because `/proc` also contains keys.
+//! Kernel settings and the state of the host. The sources are an allow-list, because `/proc` also
+//! contains keys.
 
 use std::ffi::OsString;
 use std::io;
@@ -106,8 +107,9 @@ fn sysctls() -> String {
     text
 }
 
-/// Lists the target, type, flags and propagation of each mount. The source and the filesystem's options are omitted,
-/// because network filesystems have credentials in them. See proc_pid_mountinfo(5).
+/// Lists the target, type, flags and propagation of each mount. The source and the filesystem's
+/// options are omitted, because network filesystems have credentials in them. See
+/// proc_pid_mountinfo(5).
 fn mounts(mountinfo: &str) -> String {
     mountinfo.lines().filter_map(describe_mount).collect()
 }

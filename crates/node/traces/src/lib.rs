@@ -1,5 +1,6 @@
-//! OTLP tracing from a service change to its running tasks. The leader emits spans for the change and for each task, and
-//! every node emits spans for the state transitions of its tasks. See `span` for the span definitions.
+//! OTLP tracing from a service change to its running tasks. The leader emits spans for the change
+//! and for each task, and every node emits spans for the state transitions of its tasks. See `span`
+//! for the span definitions.
 #![forbid(unsafe_code)]
 
 mod span;
@@ -42,7 +43,8 @@ pub enum OpenError {
 pub struct Traces(Option<mpsc::Sender<SpanData>>);
 
 impl Traces {
-    /// Starts exporting spans to the URL `collector`, if specified. The exporter runs until all clones are dropped.
+    /// Starts exporting spans to the URL `collector`, if specified. The exporter runs until all
+    /// clones are dropped.
     pub fn open(collector: Option<&str>, host_name: String) -> Result<Self, OpenError> {
         let Some(collector) = collector else { return Ok(Self(None)) };
 

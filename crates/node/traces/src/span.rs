@@ -1,5 +1,5 @@
-//! Builds trace spans from state changes. Trace and span IDs are derived from service and task IDs, so no trace context
-//! needs to be propagated or stored.
+//! Builds trace spans from state changes. Trace and span IDs are derived from service and task IDs,
+//! so no trace context needs to be propagated or stored.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -32,8 +32,8 @@ fn task_span_id(task: &Task) -> SpanId {
     SpanId::from(stable_hash(&task.id))
 }
 
-/// Returns the trace and parent span of a task. A restarted task starts a new trace, because the trace of a
-/// crash-looping service would otherwise grow without bound.
+/// Returns the trace and parent span of a task. A restarted task starts a new trace, because the
+/// trace of a crash-looping service would otherwise grow without bound.
 fn trace_parent(task: &Task) -> (TraceId, SpanId) {
     if task.restart_count == 0 {
         let trace = trace_id(&task.service_id, task.spec_version);
@@ -93,7 +93,8 @@ fn status_time(task: &Task) -> SystemTime {
     to_system_time(task.status.as_ref().and_then(|status| status.timestamp.as_ref()))
 }
 
-/// Returns the span completed by a store change: a new service version or a task that reached the running state.
+/// Returns the span completed by a store change: a new service version or a task that reached the
+/// running state.
 pub fn from_store_change(change: &Change) -> Option<SpanData> {
     match change.object::<Service>() {
         Some(service) => service_span(service, change.old()),
@@ -130,7 +131,8 @@ fn image(container: Option<&swarm_api::ContainerSpec>) -> String {
     container.map(|container| container.image.clone()).unwrap_or_default()
 }
 
-/// Returns the span from the creation of a task until it is running, or until it terminates without being reported as running.
+/// Returns the span from the creation of a task until it is running, or until it terminates without
+/// being reported as running.
 fn task_span(task: &Task, before: &Task) -> Option<SpanData> {
     if before.state() >= TaskState::Running || task.state() < TaskState::Running {
         return None;

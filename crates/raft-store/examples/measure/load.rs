@@ -36,8 +36,8 @@ pub fn task(id: String, slot: u64) -> Task {
     }
 }
 
-/// Runs `clients` concurrent clients that each create tasks sequentially. Returns writes per second, p50 and p99 latency
-/// in milliseconds, and log entries per second.
+/// Runs `clients` concurrent clients that each create tasks sequentially. Returns writes per
+/// second, p50 and p99 latency in milliseconds, and log entries per second.
 pub async fn run_clients(store: &Store, clients: usize, duration: Duration) -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let (start, initial_version) = (Instant::now(), store.view().version());

@@ -1,9 +1,9 @@
-//! Store benchmark on the local disk. Each replica runs in a separate process, connected over loopback TCP. Clients are
-//! tasks in the leader process.
+//! Store benchmark on the local disk. Each replica runs in a separate process, connected over
+//! loopback TCP. Clients are tasks in the leader process.
 //!
-//! `measure DIR [writes|failover|reopen|tables]…` creates `DIR`, which must not exist, and removes it on exit. It prints
-//! one tab-separated line per metric: name, unit and values. `cargo xtask bench store` runs it and formats the output as
-//! a table.
+//! `measure DIR [writes|failover|reopen|tables]…` creates `DIR`, which must not exist, and removes
+//! it on exit. It prints one tab-separated line per metric: name, unit and values.
+//! `cargo xtask bench store` runs it and formats the output as a table.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod group;

@@ -87,7 +87,8 @@ impl MemberProcess {
         }
     }
 
-    /// Returns the seconds from process start until all acknowledged writes are applied, and the task count.
+    /// Returns the seconds from process start until all acknowledged writes are applied, and the
+    /// task count.
     async fn measure_startup(&self) -> String {
         let mut leadership = self.replica.watch_leadership();
         leadership.wait_for(|l| l.is_leader).await.unwrap();

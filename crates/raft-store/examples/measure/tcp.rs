@@ -1,5 +1,5 @@
-//! Loopback TCP transport for replicas in separate processes. A frame consists of a big-endian length (4 bytes), a kind
-//! (1 byte) and the body. Each connection carries one call at a time.
+//! Loopback TCP transport for replicas in separate processes. A frame consists of a big-endian
+//! length (4 bytes), a kind (1 byte) and the body. Each connection carries one call at a time.
 
 use std::collections::HashMap;
 use std::io;

@@ -16,8 +16,8 @@ pub enum Backend {
     /// The default backend. Acknowledged writes are durable.
     #[default]
     Redb,
-    /// For comparison only. In tests, sled lost acknowledged writes on power loss, and a crash during recovery can
-    /// permanently corrupt its directory.
+    /// For comparison only. In tests, sled lost acknowledged writes on power loss, and a crash
+    /// during recovery can permanently corrupt its directory.
     #[cfg(feature = "sled")]
     Sled,
 }

@@ -1,7 +1,8 @@
-//! Database interface for the log: indexed records, a few named records, and durable atomic batches.
+//! Database interface for the log: indexed records, a few named records, and durable atomic
+//! batches.
 //!
-//! All calls are blocking. Records are opaque at this layer; `raft::log` encrypts and verifies them. See ADR 1 for the
-//! benchmarks behind the backend choice.
+//! All calls are blocking. Records are opaque at this layer; `raft::log` encrypts and verifies
+//! them. See ADR 1 for the benchmarks behind the backend choice.
 
 use std::io;
 use std::path::Path;
@@ -22,8 +23,8 @@ pub(crate) enum WriteOp {
 pub(crate) trait LogBackend: Send + Sync {
     /// Applies `writes` atomically and in order. They are durable when this method returns.
     fn commit(&self, writes: Vec<WriteOp>) -> io::Result<()>;
-    /// Reads the log records in `from..to` in order, stopping once `max_bytes` is reached. Returns at least one record
-    /// if the range is not empty.
+    /// Reads the log records in `from..to` in order, stopping once `max_bytes` is reached. Returns
+    /// at least one record if the range is not empty.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
     /// Returns the named record, if it exists.
     fn get_named(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
@@ -39,7 +40,8 @@ pub(crate) trait LogBackend: Send + Sync {
     fn allocated_bytes(&self) -> u64 {
         0
     }
-    /// Returns whether preallocation is unavailable, in which case the database competes with other files for free space.
+    /// Returns whether preallocation is unavailable, in which case the database competes with other
+    /// files for free space.
     fn preallocation_failed(&self) -> bool {
         false
     }

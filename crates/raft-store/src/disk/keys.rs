@@ -1,7 +1,8 @@
-//! Data encryption keys: the current key, plus previous keys that records may still use during a rotation.
+//! Data encryption keys: the current key, plus previous keys that records may still use during a
+//! rotation.
 //!
-//! The caller persists the keys (in a root-only file, wrapped if the cluster is locked). This crate never writes a data
-//! key to disk.
+//! The caller persists the keys (in a root-only file, wrapped if the cluster is locked). This crate
+//! never writes a data key to disk.
 
 use zeroize::Zeroizing;
 
@@ -32,7 +33,8 @@ impl DataKeys {
         self
     }
 
-    /// Parses the output of [`Self::to_bytes`]. Returns `None` if the input is empty or not a multiple of the key length.
+    /// Parses the output of [`Self::to_bytes`]. Returns `None` if the input is empty or not a
+    /// multiple of the key length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, remainder) = bytes.as_chunks::<DATA_KEY_BYTES>();
         let is_valid = remainder.is_empty() && !keys.is_empty();
@@ -48,7 +50,8 @@ impl DataKeys {
         bytes
     }
 
-    /// Drops all keys except the newest. Call this after [`crate::Replica::reseal`] has completed a rotation.
+    /// Drops all keys except the newest. Call this after [`crate::Replica::reseal`] has completed a
+    /// rotation.
     #[must_use]
     pub fn without_old_keys(mut self) -> Self {
         self.0.truncate(1);

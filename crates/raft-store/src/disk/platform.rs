@@ -1,7 +1,7 @@
 //! Platform abstraction for a replica's file I/O, blocking work and timers.
 //!
-//! Production uses the host. Simulations use an in-memory disk, run blocking work on the calling thread and consume only
-//! simulated time.
+//! Production uses the host. Simulations use an in-memory disk, run blocking work on the calling
+//! thread and consume only simulated time.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -51,8 +51,8 @@ impl Platform {
         }
     }
 
-    /// Atomically and durably replaces the file `name` in `dir` with the output of `write`. If the disk is full,
-    /// releases reserved space and calls `write` again. Blocking.
+    /// Atomically and durably replaces the file `name` in `dir` with the output of `write`. If the
+    /// disk is full, releases reserved space and calls `write` again. Blocking.
     pub(crate) fn replace_file(
         &self,
         dir: &Path,

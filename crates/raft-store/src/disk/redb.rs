@@ -25,7 +25,8 @@ const MANIFEST_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("m
 const MANIFEST_KEY: &str = "manifest";
 const CHECKSUM_LEN: usize = 4;
 
-/// Page cache size. The log tail is cached above this layer, so pages are only reread for lagging followers.
+/// Page cache size. The log tail is cached above this layer, so pages are only reread for lagging
+/// followers.
 const CACHE_BYTES: usize = 4 << 20;
 
 /// Expected contents of the database.
@@ -92,8 +93,8 @@ impl Redb {
         Ok(Self { full_disk, ..Self::verify(database, path)? })
     }
 
-    /// Creates the database under a temporary name and then renames it, so that a power loss during initialization
-    /// cannot leave an unreadable database.
+    /// Creates the database under a temporary name and then renames it, so that a power loss during
+    /// initialization cannot leave an unreadable database.
     fn create(dir: &Path, path: &Path) -> io::Result<()> {
         let temp_path = path.with_extension("part");
         match std::fs::remove_file(&temp_path) {
@@ -188,7 +189,8 @@ fn corrupted(path: &Path, reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// Converts a read error, mapping corruption to `InvalidData` to distinguish it from transient errors.
+/// Converts a read error, mapping corruption to `InvalidData` to distinguish it from transient
+/// errors.
 fn read_error(path: &Path, error: impl Into<redb::Error>) -> io::Error {
     let error = error.into();
     let kind = match &error {

@@ -1,10 +1,11 @@
-//! Encryption at rest: AES-256-GCM with keys derived from the node's data keys, plus an outer checksum that
-//! distinguishes corruption from a wrong key.
+//! Encryption at rest: AES-256-GCM with keys derived from the node's data keys, plus an outer
+//! checksum that distinguishes corruption from a wrong key.
 //!
-//! Opening the store or rotating the data key starts a new epoch with its own derived key and nonce counter, so nonces
-//! are never reused.
+//! Opening the store or rotating the data key starts a new epoch with its own derived key and nonce
+//! counter, so nonces are never reused.
 //!
-//! Record layout: CRC-32 (4 bytes), data key ID (8), epoch (16), counter (8), ciphertext and tag. Integers are big-endian.
+//! Record layout: CRC-32 (4 bytes), data key ID (8), epoch (16), counter (8), ciphertext and tag.
+//! Integers are big-endian.
 
 use std::collections::HashMap;
 use std::io;
@@ -109,7 +110,8 @@ impl Sealer {
         self.keyring.lock()
     }
 
-    /// Encrypts `plaintext`. `context` identifies the record's type and position, and must match on decryption.
+    /// Encrypts `plaintext`. `context` identifies the record's type and position, and must match on
+    /// decryption.
     pub(crate) fn seal(&self, context: &[u8], plaintext: &[u8]) -> io::Result<Vec<u8>> {
         let current = self.current.load();
         let counter = current.counter.fetch_add(1, Ordering::Relaxed);

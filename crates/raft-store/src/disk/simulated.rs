@@ -1,4 +1,5 @@
-//! Simulated in-memory disk for a replica's database and snapshot. It models latency and loses unsynced data on power loss.
+//! Simulated in-memory disk for a replica's database and snapshot. It models latency and loses
+//! unsynced data on power loss.
 
 mod file;
 
@@ -64,13 +65,15 @@ impl SimulatedDisk {
         Self::from_parts(VolatileFile::from_image(Vec::new()), BTreeMap::new(), latency)
     }
 
-    /// Configures the disk to acknowledge syncs without persisting data. Used to verify that tests detect data loss.
+    /// Configures the disk to acknowledge syncs without persisting data. Used to verify that tests
+    /// detect data loss.
     pub fn ignoring_sync(self) -> Self {
         self.state().ignores_sync = true;
         self
     }
 
-    /// Limits the free space to `available` bytes, as if other files filled the disk. `None` removes the limit.
+    /// Limits the free space to `available` bytes, as if other files filled the disk. `None`
+    /// removes the limit.
     pub fn set_free_space(&self, available: Option<usize>) {
         self.state().space.available = available;
     }
@@ -120,8 +123,9 @@ impl SimulatedDisk {
         self.0.lock()
     }
 
-    /// Simulates a power loss, after which all I/O on this disk fails. Returns the disk as it is after a reboot:
-    /// persisted data is intact, and other writes are randomly applied, lost or torn.
+    /// Simulates a power loss, after which all I/O on this disk fails. Returns the disk as it is
+    /// after a reboot: persisted data is intact, and other writes are randomly applied, lost or
+    /// torn.
     pub fn cut_power(&self, rng: &mut StdRng, latency: LatencyFn) -> SimulatedDisk {
         let mut state = self.state();
         state.powered_off = true;

@@ -1,6 +1,8 @@
-//! Log backend based on sled, for comparison only. sled's `flush` is not durable, so the file is also synced explicitly.
+//! Log backend based on sled, for comparison only. sled's `flush` is not durable, so the file is
+//! also synced explicitly.
 //!
-//! This prevents data loss on power failure, but a crash during recovery can still permanently corrupt the directory.
+//! This prevents data loss on power failure, but a crash during recovery can still permanently
+//! corrupt the directory.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -53,7 +55,8 @@ impl Sled {
         Ok(())
     }
 
-    /// Applies log records as a single batch, so that the log cannot have gaps. Named records use a separate batch.
+    /// Applies log records as a single batch, so that the log cannot have gaps. Named records use a
+    /// separate batch.
     fn apply(&self, log: &mut sled::Batch) -> io::Result<()> {
         self.log.apply_batch(std::mem::take(log)).map_err(|e| self.io_error(e))
     }

@@ -1,12 +1,13 @@
-//! Archives: a single portable file with all tables, encrypted with a separate key. The manager writes archives as
-//! backups, and cluster recovery reads them. All calls are blocking.
+//! Archives: a single portable file with all tables, encrypted with a separate key. The manager
+//! writes archives as backups, and cluster recovery reads them. All calls are blocking.
 //!
-//! The header contains the magic (8 bytes), key ID (8), salt (32) and a checksum (4). Each following frame contains a
-//! length (4), a kind (1) and an encrypted body. The frames are metadata (`c`), data chunks (`d`) and a final end marker
-//! (`e`). Integers are big-endian.
+//! The header contains the magic (8 bytes), key ID (8), salt (32) and a checksum (4). Each
+//! following frame contains a length (4), a kind (1) and an encrypted body. The frames are metadata
+//! (`c`), data chunks (`d`) and a final end marker (`e`). Integers are big-endian.
 //!
-//! The encryption key is derived from the archive key and the salt, the nonce is the frame number, and the header is
-//! associated data for every frame. Modification, reordering and truncation are therefore detected.
+//! The encryption key is derived from the archive key and the salt, the nonce is the frame number,
+//! and the header is associated data for every frame. Modification, reordering and truncation are
+//! therefore detected.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -34,7 +35,8 @@ const HEADER_LEN: usize = CHECKSUM_START + 4;
 const META_FRAME: u8 = b'c';
 const DATA_FRAME: u8 = b'd';
 const END_FRAME: u8 = b'e';
-/// Maximum frame size in bytes. A frame contains one chunk, or metadata for up to a few thousand members.
+/// Maximum frame size in bytes. A frame contains one chunk, or metadata for up to a few thousand
+/// members.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 const _: () = assert!(CHUNK_BYTES < MAX_FRAME_SIZE as usize);
 
@@ -99,8 +101,8 @@ fn key_id(key: &[u8; 32]) -> [u8; KEY_ID_LEN] {
     id
 }
 
-/// Encodes `view` as an archive and passes it to `emit` in chunks. The index in `meta` is ignored in favor of the view's
-/// version.
+/// Encodes `view` as an archive and passes it to `emit` in chunks. The index in `meta` is ignored
+/// in favor of the view's version.
 pub fn write_archive(
     view: &View,
     meta: &ArchiveMeta,
@@ -239,8 +241,8 @@ impl FrameCipher {
         Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, next_frame_number: 0 })
     }
 
-    /// Returns the nonce and associated data for the next frame. The salt is unique per archive, so a frame number never
-    /// repeats under the same key.
+    /// Returns the nonce and associated data for the next frame. The salt is unique per archive, so
+    /// a frame number never repeats under the same key.
     fn next_nonce_and_aad(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.next_frame_number.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Offline recovery: reads the directory of a stopped replica and creates a new group from saved tables.
+//! Offline recovery: reads the directory of a stopped replica and creates a new group from saved
+//! tables.
 //!
 //! The tables are only modified through [`amend_view`]. All calls are blocking.
 
@@ -29,8 +30,8 @@ use crate::tables::state::State;
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// State recovered from a stopped replica: its snapshot with all log entries applied. This includes entries not marked
-/// as committed locally, because other members may have acknowledged them.
+/// State recovered from a stopped replica: its snapshot with all log entries applied. This includes
+/// entries not marked as committed locally, because other members may have acknowledged them.
 #[derive(Debug, Clone)]
 pub struct OfflineReplica {
     /// ID of the node that ran the replica. Empty if it never joined a group.
@@ -48,7 +49,8 @@ pub struct OfflineReplica {
 }
 
 impl OfflineReplica {
-    /// Reads the replica in `dir`. Opening the database may repair it, so pass a copy if the original must not be modified.
+    /// Reads the replica in `dir`. Opening the database may repair it, so pass a copy if the
+    /// original must not be modified.
     pub fn read(dir: &Path, data_keys: &DataKeys) -> Result<Self, StoreError> {
         let kind = Backend::default();
         let path = dir.join(kind.file_name());
@@ -171,9 +173,9 @@ pub fn amend_view<E: From<StoreError>>(
     Ok(View(state))
 }
 
-/// Creates a replica in `dir` that contains `view` and is the only member of a new group. `dir` must be empty and is
-/// created if missing. `term` must be greater than any term in which the tables were written. The data is durable when
-/// this function returns.
+/// Creates a replica in `dir` that contains `view` and is the only member of a new group. `dir`
+/// must be empty and is created if missing. `term` must be greater than any term in which the
+/// tables were written. The data is durable when this function returns.
 pub fn create_group(
     dir: &Path,
     data_keys: &DataKeys,

@@ -1,5 +1,5 @@
-//! Admission control for log entries. On a full disk, entries are only accepted while enough space remains for critical
-//! writes: votes and the purge marker.
+//! Admission control for log entries. On a full disk, entries are only accepted while enough space
+//! remains for critical writes: votes and the purge marker.
 
 use std::path::PathBuf;
 
@@ -25,8 +25,8 @@ impl DiskAdmission {
         space.check(Level::Full, 0)
     }
 
-    /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not respond, so the
-    /// leader would consider it down.
+    /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not
+    /// respond, so the leader would consider it down.
     pub(crate) fn check_space_for_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
         let writable = self.platform.writable_bytes(&self.dir).unwrap_or(u64::MAX);
         if writable < bytes

@@ -1,4 +1,5 @@
-//! Wrapper around the running Raft core: proposes commands, confirms reads, and reports leadership and member reachability.
+//! Wrapper around the running Raft core: proposes commands, confirms reads, and reports leadership
+//! and member reachability.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl Consensus {
         self.was_in_group || self.metrics().membership_config.nodes().next().is_some()
     }
 
-    /// Returns the term in which this replica is the leader, after waiting for all entries from previous terms to be applied.
+    /// Returns the term in which this replica is the leader, after waiting for all entries from
+    /// previous terms to be applied.
     pub(crate) async fn leader_term(&self) -> Result<u64, StoreError> {
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + self.commit_timeout;
@@ -91,20 +93,22 @@ impl Consensus {
         timeout(self.commit_timeout, elected).await.unwrap_or_else(|_| Err(self.no_quorum_error()))
     }
 
-    /// Returns whether this replica is the leader in `term` and has applied all entries from previous terms.
+    /// Returns whether this replica is the leader in `term` and has applied all entries from
+    /// previous terms.
     pub(crate) fn is_leader_in(&self, term: u64) -> bool {
         let metrics = self.raft.metrics();
         let current = metrics.borrow_watched();
         is_elected(&current) && is_caught_up(&current) && current.current_term == term
     }
 
-    /// Returns the index of the last log entry, or 0 if the log is empty. The value may be slightly stale.
+    /// Returns the index of the last log entry, or 0 if the log is empty. The value may be slightly
+    /// stale.
     pub(crate) fn last_log_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
-    /// Proposes a command that was built in `term`. Waits without a timeout until it is applied locally or has
-    /// definitely failed.
+    /// Proposes a command that was built in `term`. Waits without a timeout until it is applied
+    /// locally or has definitely failed.
     pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), ProposeError> {
         self.admission.check_space_for_entries().map_err(ProposeError::Failed)?;
 
@@ -165,8 +169,8 @@ impl Consensus {
         }
     }
 
-    /// Converts openraft's redirect to [`StoreError::NotLeader`], or to a no-quorum error if this replica is still the
-    /// elected leader.
+    /// Converts openraft's redirect to [`StoreError::NotLeader`], or to a no-quorum error if this
+    /// replica is still the elected leader.
     pub(crate) fn not_leader_error(&self, forward: &ForwardToLeader<Types>) -> StoreError {
         if let (Some(id), Some(address)) = (forward.leader_id, &forward.leader_node) {
             return StoreError::NotLeader { leader: Some(address.member(id)) };
@@ -207,8 +211,8 @@ impl Consensus {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
 
-        // A member that is being added or removed is not reported as a voter, because it is missing from one of the
-        // joint configurations.
+        // A member that is being added or removed is not reported as a voter, because it is missing
+        // from one of the joint configurations.
         let configs = membership.get_joint_config();
         let lease = self.timer.lease_duration();
         let states = membership.nodes().map(|(id, address)| MemberState {
@@ -239,7 +243,8 @@ impl Consensus {
         leader.filter(|leader| leader.raft_id != self.raft_id)
     }
 
-    /// Returns the leadership status. This replica is only reported as the leader while a majority responds to it.
+    /// Returns the leadership status. This replica is only reported as the leader while a majority
+    /// responds to it.
     pub(crate) fn leadership(&self) -> Leadership {
         // Read first, because the timer borrows the metrics while it is locked.
         let lease = self.timer.lease_duration();
@@ -277,7 +282,8 @@ fn is_peer_reachable(metrics: &RaftMetrics<Types>, id: u64, lease: Duration) -> 
     }
 }
 
-/// Returns whether an entry of the current term is applied, which implies that all earlier entries are.
+/// Returns whether an entry of the current term is applied, which implies that all earlier entries
+/// are.
 fn is_caught_up(metrics: &RaftMetrics<Types>) -> bool {
     metrics.last_applied.is_some_and(|log_id| log_id.leader_id.term == metrics.current_term)
 }

@@ -1,8 +1,9 @@
 //! Heartbeat and election timers.
 //!
-//! These replace openraft's timers, which mistake an overloaded machine for a failed leader. A follower does not count
-//! time during which it was not scheduled ([`follower`]), and a leader that receives slow responses requests a longer
-//! election timeout ([`leader`]). openraft still runs the elections themselves.
+//! These replace openraft's timers, which mistake an overloaded machine for a failed leader. A
+//! follower does not count time during which it was not scheduled ([`follower`]), and a leader that
+//! receives slow responses requests a longer election timeout ([`leader`]). openraft still runs the
+//! elections themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +75,8 @@ impl ElectionTimer {
                 None => continue,
             };
 
-            // Wait for the core to process the trigger, so that triggers do not pile up while it is blocked on disk I/O.
+            // Wait for the core to process the trigger, so that triggers do not pile up while it is
+            // blocked on disk I/O.
             if result.is_err() || raft.with_raft_state(|_| ()).await.is_err() {
                 return;
             }
@@ -86,7 +88,8 @@ impl ElectionTimer {
         self.0.state.lock().follower.record_contact(Instant::now(), election_timeout);
     }
 
-    /// Resets the timer after this member has voted for another candidate, or its leader has exited.
+    /// Resets the timer after this member has voted for another candidate, or its leader has
+    /// exited.
     pub(crate) fn clear_leader(&self) {
         self.0.state.lock().follower.clear_leader(Instant::now());
     }
@@ -101,7 +104,8 @@ impl ElectionTimer {
         self.0.state.lock().pre_vote_granted_at.is_some_and(|at| at.elapsed() < period)
     }
 
-    /// Returns whether the current leader, which may be this member, is considered alive. If so, other candidates are rejected.
+    /// Returns whether the current leader, which may be this member, is considered alive. If so,
+    /// other candidates are rejected.
     pub(crate) fn has_live_leader(&self) -> bool {
         let state = self.0.state.lock();
         let now = Instant::now();
@@ -120,8 +124,9 @@ impl ElectionTimer {
         }
     }
 
-    /// Returns the time without a response after which a member is considered unreachable. A leader without a quorum
-    /// response for this long is no longer reported as the leader, because a new one may have been elected.
+    /// Returns the time without a response after which a member is considered unreachable. A leader
+    /// without a quorum response for this long is no longer reported as the leader, because a new
+    /// one may have been elected.
     pub(crate) fn lease_duration(&self) -> Duration {
         let state = self.0.state.lock();
         state.timeouts.with_jitter(state.election_timeout(), 1.0)

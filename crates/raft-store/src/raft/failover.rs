@@ -1,7 +1,8 @@
 //! Immediate election after the leader's process has exited.
 //!
-//! A follower that has observed the exit stops waiting for heartbeats: it campaigns, and it grants pre-votes. It never
-//! accepts another member's claim that the leader has exited, so an election requires a majority of such observations.
+//! A follower that has observed the exit stops waiting for heartbeats: it campaigns, and it grants
+//! pre-votes. It never accepts another member's claim that the leader has exited, so an election
+//! requires a majority of such observations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +21,13 @@ use crate::transport::Transport;
 
 /// Delay before the first turn, in which the other followers observe the exit.
 const FIRST_TURN_DELAY: Duration = Duration::from_millis(5);
-/// Length of a turn. The voters campaign one at a time, in the order of their Raft IDs, which avoids split votes.
+/// Length of a turn. The voters campaign one at a time, in the order of their Raft IDs, which
+/// avoids split votes.
 const TURN: Duration = Duration::from_millis(40);
 /// Number of turns per voter. After that, the election timer retries with its backoff.
 const TURNS_PER_VOTER: usize = 3;
-/// Time for which a member skips its turns after it has granted a pre-vote, so that the candidate can win.
+/// Time for which a member skips its turns after it has granted a pre-vote, so that the candidate
+/// can win.
 const CANDIDATE_GRACE: Duration = Duration::from_millis(200);
 
 /// Replaces each leader whose process exits. Runs until the core stops.
@@ -76,15 +79,16 @@ async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fa
     Ok(())
 }
 
-/// Stops rejecting candidates on behalf of the leader with `vote`. Returns `false` if this member's vote has changed.
+/// Stops rejecting candidates on behalf of the leader with `vote`. Returns `false` if this member's
+/// vote has changed.
 async fn release_lease(consensus: &Consensus, vote: Vote) -> Result<bool, Fatal<Types>> {
     if consensus.raft.with_raft_state(move |state| *state.vote_ref() != vote).await? {
         return Ok(false);
     }
 
     consensus.timer.clear_leader();
-    // A leadership transfer is the only way to end openraft's lease early. Its target, the former leader, is never this
-    // member, so the request has no other effect and cannot be rejected.
+    // A leadership transfer is the only way to end openraft's lease early. Its target, the former
+    // leader, is never this member, so the request has no other effect and cannot be rejected.
     let request = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
     Ok(consensus.raft.handle_transfer_leader(request).await?.is_ok())
 }

@@ -11,7 +11,8 @@ use super::{Types, Vote};
 use crate::error::StoreError;
 
 impl Consensus {
-    /// Records contact from a leader. Heartbeats also carry the election timeout that the leader requests.
+    /// Records contact from a leader. Heartbeats also carry the election timeout that the leader
+    /// requests.
     pub(crate) fn record_contact(&self, vote: &Vote, timeout: Option<Duration>) {
         // Ignore leaders from earlier terms.
         if vote.leader_id.term >= self.raft.metrics().borrow_watched().current_term {
@@ -19,9 +20,9 @@ impl Consensus {
         }
     }
 
-    /// Responds to a heartbeat as soon as the core has processed it. openraft only responds after all earlier entries
-    /// are flushed, so slow disks would cause the leader to lose its followers. This response only acknowledges
-    /// leadership and carries no log information.
+    /// Responds to a heartbeat as soon as the core has processed it. openraft only responds after
+    /// all earlier entries are flushed, so slow disks would cause the leader to lose its followers.
+    /// This response only acknowledges leadership and carries no log information.
     pub(crate) async fn handle_heartbeat(
         &self,
         heartbeat: AppendEntriesRequest<Types>,
@@ -29,7 +30,8 @@ impl Consensus {
         let vote = heartbeat.vote;
         let mut response = pin!(self.raft.append_entries(heartbeat));
 
-        // This query is queued after the heartbeat, so it completes after the heartbeat is processed.
+        // This query is queued after the heartbeat, so it completes after the heartbeat is
+        // processed.
         let accepted = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
         let accepted = tokio::select! {
             biased;

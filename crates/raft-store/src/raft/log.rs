@@ -1,8 +1,9 @@
-//! Raft log storage. The full log is encrypted on disk and written by a single thread, and its tail is cached in memory.
+//! Raft log storage. The full log is encrypted on disk and written by a single thread, and its tail
+//! is cached in memory.
 //!
-//! The writer combines all queued jobs into one batch with one fsync. Writes are only acknowledged once their batch is
-//! durable, and never again after a write has failed. The full log is read and verified on open, which is cheap because
-//! it is purged after every snapshot.
+//! The writer combines all queued jobs into one batch with one fsync. Writes are only acknowledged
+//! once their batch is durable, and never again after a write has failed. The full log is read and
+//! verified on open, which is cheap because it is purged after every snapshot.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -80,7 +81,8 @@ struct Tail {
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// Whether `committed` has changed since it was persisted. It is written with the next batch and never triggers an fsync.
+    /// Whether `committed` has changed since it was persisted. It is written with the next batch
+    /// and never triggers an fsync.
     committed_dirty: bool,
 }
 
@@ -159,8 +161,8 @@ fn unseal_entry(sealer: &Sealer, index: u64, record: &[u8]) -> Result<Entry, Rec
 }
 
 impl Log {
-    /// Reads and verifies the log and starts the writer. Returns the log and its identity, if one was assigned. Later
-    /// failures are reported through `fatal`. Blocking.
+    /// Reads and verifies the log and starts the writer. Returns the log and its identity, if one
+    /// was assigned. Later failures are reported through `fatal`. Blocking.
     pub(crate) fn open(
         platform: Platform,
         backend: Arc<dyn LogBackend>,
@@ -223,7 +225,8 @@ impl Log {
         self.0.tail().sizes.bytes_after(index)
     }
 
-    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
+    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if
+    /// the log already fits.
     pub(crate) fn purge_index_to_fit(&self, bytes: u64) -> Option<u64> {
         self.0.tail().sizes.purge_index_to_fit(bytes)
     }
@@ -309,8 +312,8 @@ fn restore_tail(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
     Ok(tail)
 }
 
-/// Re-encrypts one batch of records that use previous data keys, starting at index `from`. Returns the writes and the
-/// index at which to continue. The first batch includes the named records.
+/// Re-encrypts one batch of records that use previous data keys, starting at index `from`. Returns
+/// the writes and the index at which to continue. The first batch includes the named records.
 fn reseal_batch(
     backend: &dyn LogBackend,
     sealer: &Sealer,
@@ -506,8 +509,8 @@ impl RaftLogStorage<Types> for Log {
         let plaintext = LogIdRecord::from(&last_purged).encode_to_vec();
         let marker = Change::PutNamed { name: PURGED_RECORD, plaintext };
 
-        // Do not wait for the write, because the core cannot send or respond during this call. Later writes are ordered
-        // after the purge, and a purge lost in a crash is repeated.
+        // Do not wait for the write, because the core cannot send or respond during this call.
+        // Later writes are ordered after the purge, and a purge lost in a crash is repeated.
         let (done, _) = oneshot::channel();
         self.send(Job::Change(vec![Change::PurgeTo(last_purged.index), marker], done))?;
 
@@ -516,7 +519,8 @@ impl RaftLogStorage<Types> for Log {
         tail.sizes.purge(last_purged.index);
         tail.purged = Some(last_purged);
 
-        // After installing a snapshot from the leader, the purge may extend past the end of the log.
+        // After installing a snapshot from the leader, the purge may extend past the end of the
+        // log.
         if tail.last_log_id.is_none_or(|last| last.index <= last_purged.index) {
             tail.last_log_id = Some(last_purged);
             tail.durable_end = last_purged.index + 1;

@@ -49,9 +49,9 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
 }
 
 impl Consensus {
-    /// Adds a member as a learner, waits for it to catch up, and promotes it to voter. If the Raft ID already exists,
-    /// its address is updated. A member with the same node ID but a different Raft ID has lost its log and is removed
-    /// first.
+    /// Adds a member as a learner, waits for it to catch up, and promotes it to voter. If the Raft
+    /// ID already exists, its address is updated. A member with the same node ID but a different
+    /// Raft ID has lost its log and is removed first.
     pub(crate) async fn add_member(&self, member: &Member) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.member_states();
@@ -67,7 +67,8 @@ impl Consensus {
             return Ok(());
         }
 
-        // Collect first, because holding the iterator across an await would make the future `!Send`.
+        // Collect first, because holding the iterator across an await would make the future
+        // `!Send`.
         let stale: Vec<&MemberState> = members
             .iter()
             .filter(|m| m.member.node_id == member.node_id && m.member.raft_id != member.raft_id)
@@ -122,8 +123,8 @@ impl Consensus {
         }
     }
 
-    /// Removes the member on the specified node. If that is the leader, it transfers leadership and returns `NotLeader`
-    /// with the successor.
+    /// Removes the member on the specified node. If that is the leader, it transfers leadership and
+    /// returns `NotLeader` with the successor.
     pub(crate) async fn remove_member(&self, node_id: &Id<Node>) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.member_states();
@@ -139,8 +140,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Waits until all members except `target` have responded, so that a new leader does not report them as unreachable
-    /// prematurely.
+    /// Waits until all members except `target` have responded, so that a new leader does not report
+    /// them as unreachable prematurely.
     async fn wait_for_heartbeats(&self, target: u64) {
         let mut metrics = self.raft.metrics();
         let all_responded = async {
@@ -176,7 +177,8 @@ impl Consensus {
         }
     }
 
-    /// Transfers leadership to the reachable, eligible voter with the longest log, and returns that member.
+    /// Transfers leadership to the reachable, eligible voter with the longest log, and returns that
+    /// member.
     pub(crate) async fn transfer_leadership(
         &self,
         is_eligible: impl Fn(&Member) -> bool + Send,
@@ -223,8 +225,8 @@ impl Consensus {
         }
     }
 
-    /// Completes a joint consensus that was abandoned by its caller or by the previous leader. Until then, commits
-    /// require a majority of both the old and the new voters.
+    /// Completes a joint consensus that was abandoned by its caller or by the previous leader.
+    /// Until then, commits require a majority of both the old and the new voters.
     pub(crate) async fn finish_joint_consensus(&self) -> Result<(), StoreError> {
         if self.is_joint_leader() {
             self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
@@ -240,8 +242,8 @@ impl Consensus {
         is_elected(&current) && current.membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Changes the membership and waits for the change to commit. If `retain_as_learners` is set, removed voters stay in
-    /// the group as learners.
+    /// Changes the membership and waits for the change to commit. If `retain_as_learners` is set,
+    /// removed voters stay in the group as learners.
     pub(crate) async fn change_membership(
         &self,
         change: ChangeMembers<u64, crate::raft::NodeAddress>,

@@ -26,7 +26,8 @@ use crate::disk::platform::{ChunkSink, Platform};
 use crate::member::Member;
 use crate::transport::{RaftRpc, Transport, TransportError};
 
-/// Minimum timeout for RPCs with entries, which wait for the target's disk and take longer than heartbeats.
+/// Minimum timeout for RPCs with entries, which wait for the target's disk and take longer than
+/// heartbeats.
 const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Factory for [`Peer`] clients.
@@ -188,7 +189,8 @@ impl RaftNetworkV2<Types> for Peer {
     }
 }
 
-/// Encodes a snapshot and sends its frames until the receiver closes. Blocking, because encoding a large store is slow.
+/// Encodes a snapshot and sends its frames until the receiver closes. Blocking, because encoding a
+/// large store is slow.
 fn send_frames(
     sink: ChunkSink<'_>,
     target: u64,

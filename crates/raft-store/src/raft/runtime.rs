@@ -1,5 +1,5 @@
-//! Dedicated runtime for Raft. Heartbeats are sent on time even if all other threads are busy, so load does not trigger
-//! elections.
+//! Dedicated runtime for Raft. Heartbeats are sent on time even if all other threads are busy, so
+//! load does not trigger elections.
 
 use std::io;
 
@@ -7,8 +7,9 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::disk::platform::Platform;
 
-/// Number of worker threads. With more than one, the tasks of a heartbeat wake each other across threads, which costs
-/// more than the heartbeat itself. Long computations must use [`run_long_computation`].
+/// Number of worker threads. With more than one, the tasks of a heartbeat wake each other across
+/// threads, which costs more than the heartbeat itself. Long computations must use
+/// [`run_long_computation`].
 const WORKER_THREADS: usize = 1;
 
 /// Runs `work` on the calling thread, while another thread takes over the runtime's tasks.

@@ -1,8 +1,8 @@
 //! Snapshot encoding as a stream of chunks, and the file that stores the latest snapshot.
 //!
-//! The file contains the magic (8 bytes), a random ID (16) and a sequence of frames, each with a length (4), a kind (1)
-//! and an encrypted record. The frames are the header (`c`), data chunks (`d`) and an end marker (`e`). The file is
-//! replaced atomically by a rename.
+//! The file contains the magic (8 bytes), a random ID (16) and a sequence of frames, each with a
+//! length (4), a kind (1) and an encrypted record. The frames are the header (`c`), data chunks
+//! (`d`) and an end marker (`e`). The file is replaced atomically by a rename.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -191,9 +191,10 @@ impl SnapshotFile {
         std::fs::metadata(self.dir.join(FILE_NAME)).map_or(0, |file| file.len())
     }
 
-    /// Runs the blocking `work`, which replaces the snapshot. Transient failures, such as exhausted disk space,
-    /// descriptors or memory, are retried until shutdown: an error would stop the replica, while the old snapshot and
-    /// the log remain valid. Corruption is returned as an error.
+    /// Runs the blocking `work`, which replaces the snapshot. Transient failures, such as exhausted
+    /// disk space, descriptors or memory, are retried until shutdown: an error would stop the
+    /// replica, while the old snapshot and the log remain valid. Corruption is returned as an
+    /// error.
     pub(crate) async fn write_with_retry(
         &self,
         work: impl Fn(&Self) -> io::Result<()> + Clone + Send + 'static,
@@ -227,8 +228,9 @@ impl SnapshotFile {
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
         let mut last_written = self.write_lock.lock();
 
-        // A write that waited for disk space may be older than a snapshot that was received from the leader in the
-        // meantime. Writing it would lose data, because the log entries between the two snapshots have been purged.
+        // A write that waited for disk space may be older than a snapshot that was received from
+        // the leader in the meantime. Writing it would lose data, because the log entries between
+        // the two snapshots have been purged.
         if meta.last_log_id < *last_written {
             return Ok(());
         }

@@ -86,8 +86,8 @@ impl StateMachine {
         let applied = match self.precomputed.take(position, &command.0, &self.state) {
             Some(applied) => Ok(applied),
             None => {
-                // The command was valid on the leader, so a decode error means that this replica runs an older version
-                // and must not continue.
+                // The command was valid on the leader, so a decode error means that this replica
+                // runs an older version and must not continue.
                 let command = decode_command(&self.state, &command.0).map_err(|error| {
                     let message = format!("log entry {index}: {error}");
                     io::Error::new(io::ErrorKind::InvalidData, message)

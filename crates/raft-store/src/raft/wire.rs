@@ -82,7 +82,8 @@ pub(crate) struct WireAppendRequest {
     pub(crate) entries: Vec<EntryRecord>,
     #[prost(message, optional, tag = "5")]
     pub(crate) leader_commit: Option<LogIdRecord>,
-    /// Set for heartbeats. The response only acknowledges leadership and carries no log information.
+    /// Set for heartbeats. The response only acknowledges leadership and carries no log
+    /// information.
     #[prost(message, optional, tag = "6")]
     pub(crate) heartbeat: Option<Heartbeat>,
 }

@@ -1,7 +1,8 @@
 //! Log compaction by entry count and by size.
 //!
-//! openraft snapshots after a fixed number of entries and retains a fixed tail. This module also applies lower limits
-//! from the cluster settings, snapshots after a size threshold, and purges the retained tail if it is too large.
+//! openraft snapshots after a fixed number of entries and retains a fixed tail. This module also
+//! applies lower limits from the cluster settings, snapshots after a size threshold, and purges the
+//! retained tail if it is too large.
 
 use tokio::sync::watch;
 
@@ -12,9 +13,11 @@ use crate::raft::snapshot::SnapshotFile;
 /// Limits on the log length, in entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Number of entries between snapshots, capped by the value in [`ReplicaConfig`](crate::replica::ReplicaConfig).
+    /// Number of entries between snapshots, capped by the value in
+    /// [`ReplicaConfig`](crate::replica::ReplicaConfig).
     pub snapshot_interval: u64,
-    /// Number of entries retained after a snapshot for slow followers, at most [`LogLimits::MAX_RETAINED`].
+    /// Number of entries retained after a snapshot for slow followers, at most
+    /// [`LogLimits::MAX_RETAINED`].
     pub retained_entries: u64,
 }
 
@@ -33,7 +36,8 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full disk.
+    /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full
+    /// disk.
     pub(super) async fn compact(&self, consensus: &Consensus, is_full: bool) {
         self.compact_by_count(consensus).await;
         let threshold = if is_full {

@@ -1,4 +1,5 @@
-//! Background work of a replica: log compaction, abandoned membership changes and warnings about unreachable managers.
+//! Background work of a replica: log compaction, abandoned membership changes and warnings about
+//! unreachable managers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +16,15 @@ use crate::erased_arc::ErasedArc;
 use crate::member::MemberState;
 use crate::raft::consensus::Consensus;
 
-/// Interval between rounds while the log does not change. The disk can fill up, and a member can fail.
+/// Interval between rounds while the log does not change. The disk can fill up, and a member can
+/// fail.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between rounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(150);
 
 impl Replica {
-    /// Spawns a task that runs a round of maintenance whenever `log_changed` is notified, until shutdown.
+    /// Spawns a task that runs a round of maintenance whenever `log_changed` is notified, until
+    /// shutdown.
     pub(super) fn spawn_maintenance(
         &self,
         consensus: ErasedArc<Consensus>,
@@ -79,8 +82,8 @@ struct Outage {
     is_logged: bool,
 }
 
-/// Logs once on the leader when a member becomes unreachable and when it recovers. The warning is delayed by one lease,
-/// because a new leader may not have contacted the member yet.
+/// Logs once on the leader when a member becomes unreachable and when it recovers. The warning is
+/// delayed by one lease, because a new leader may not have contacted the member yet.
 fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus) {
     if !consensus.leadership().is_leader {
         return unreachable.clear();

@@ -1,7 +1,7 @@
 //! Monitors the Raft core's metrics for leadership changes, membership changes and fatal errors.
 //!
-//! The metrics change several times per heartbeat, so the monitor runs on the core's thread and wakes no other thread
-//! unless it has a change to report.
+//! The metrics change several times per heartbeat, so the monitor runs on the core's thread and
+//! wakes no other thread unless it has a change to report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ struct Monitor {
     removed_members: Arc<RemovedMembers>,
     fatal_error: watch::Sender<Option<String>>,
     log_changed: Arc<Notify>,
-    /// Maximum time between checks of the leader's lease, which can expire without a metrics update.
+    /// Maximum time between checks of the leader's lease, which can expire without a metrics
+    /// update.
     lease_check_interval: Duration,
     cancel: CancellationToken,
 }

@@ -1,6 +1,8 @@
-//! Recently removed members. Their RPCs are rejected immediately, even if this replica has not applied the node's demotion yet.
+//! Recently removed members. Their RPCs are rejected immediately, even if this replica has not
+//! applied the node's demotion yet.
 //!
-//! Entries expire, because the store eventually reflects the demotion and a member may rejoin with the same ID.
+//! Entries expire, because the store eventually reflects the demotion and a member may rejoin with
+//! the same ID.
 
 use std::collections::HashMap;
 use std::time::Duration;

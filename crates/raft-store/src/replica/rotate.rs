@@ -1,9 +1,10 @@
-//! Data key rotation. New writes switch to the new key, and existing data is then re-encrypted until previous keys are
-//! no longer needed.
+//! Data key rotation. New writes switch to the new key, and existing data is then re-encrypted
+//! until previous keys are no longer needed.
 //!
-//! The caller stores the keys and must tolerate a crash at any step. It prepends the new key to its key file, calls
-//! [`Replica::rotate_data_key`], and then removes the old key from the file. If the file contains multiple keys at
-//! startup, it opens the replica with all of them and calls [`Replica::reseal`] before removing the previous keys.
+//! The caller stores the keys and must tolerate a crash at any step. It prepends the new key to its
+//! key file, calls [`Replica::rotate_data_key`], and then removes the old key from the file. If the
+//! file contains multiple keys at startup, it opens the replica with all of them and calls
+//! [`Replica::reseal`] before removing the previous keys.
 
 use super::{Replica, fatal_error};
 use crate::disk::keys::DATA_KEY_BYTES;
@@ -11,7 +12,8 @@ use crate::error::{StoreError, report_fatal};
 use crate::raft::snapshot::SnapshotFile;
 
 impl Replica {
-    /// Switches to a new data key and re-encrypts existing data. On return, previous keys are no longer needed.
+    /// Switches to a new data key and re-encrypts existing data. On return, previous keys are no
+    /// longer needed.
     pub async fn rotate_data_key(&self, new: &[u8; DATA_KEY_BYTES]) -> Result<(), StoreError> {
         // Serialize rotations, so that one does not remove a key that another still uses.
         let _guard = self.0.rotation_lock.lock().await;
@@ -19,7 +21,8 @@ impl Replica {
         self.reseal_locked().await
     }
 
-    /// Re-encrypts data that uses previous keys and removes these keys from memory. On return, they are no longer needed.
+    /// Re-encrypts data that uses previous keys and removes these keys from memory. On return, they
+    /// are no longer needed.
     pub async fn reseal(&self) -> Result<(), StoreError> {
         let _guard = self.0.rotation_lock.lock().await;
         self.reseal_locked().await

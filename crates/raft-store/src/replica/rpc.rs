@@ -1,4 +1,5 @@
-//! Raft RPC handlers. The transport authenticates the sender, and this module verifies that each RPC targets this replica.
+//! Raft RPC handlers. The transport authenticates the sender, and this module verifies that each
+//! RPC targets this replica.
 
 use std::time::Duration;
 
@@ -34,13 +35,14 @@ impl From<WireError> for StoreError {
 }
 
 impl Replica {
-    /// Handles an RPC without verifying the sender. Intended for transports that do not identify peers.
+    /// Handles an RPC without verifying the sender. Intended for transports that do not identify
+    /// peers.
     pub async fn handle_rpc(&self, rpc: RaftRpc, body: &[u8]) -> Result<Vec<u8>, StoreError> {
         self.dispatch(None, rpc, body).boxed().await
     }
 
-    /// Handles an RPC from the authenticated node `from`. The node may only send RPCs for its own replica, and is
-    /// rejected after that replica is removed from the group.
+    /// Handles an RPC from the authenticated node `from`. The node may only send RPCs for its own
+    /// replica, and is rejected after that replica is removed from the group.
     pub async fn handle_rpc_from(
         &self,
         from: &Id<Node>,
@@ -190,8 +192,9 @@ impl Replica {
         Ok(WireSnapshotResponse { vote }.encode_to_vec())
     }
 
-    /// Verifies that the Raft ID in `vote` belongs to the authenticated node `from`, and rejects recently removed
-    /// members. An unknown Raft ID is allowed, because the local membership may be stale.
+    /// Verifies that the Raft ID in `vote` belongs to the authenticated node `from`, and rejects
+    /// recently removed members. An unknown Raft ID is allowed, because the local membership may be
+    /// stale.
     fn check_sender(
         &self,
         from: Option<&Id<Node>>,
@@ -216,8 +219,8 @@ impl Replica {
     fn check_target(&self, target: u64) -> Result<&Consensus, StoreError> {
         match self.0.consensus.get() {
             Some(consensus) if consensus.raft_id == target => Ok(consensus),
-            // A manager that lost its log has a new ID and must not respond under the old one, because its earlier votes
-            // and acknowledgments are lost.
+            // A manager that lost its log has a new ID and must not respond under the old one,
+            // because its earlier votes and acknowledgments are lost.
             Some(consensus) => Err(StoreError::Rejected(format!(
                 "request for raft ID {target:016x} was sent to manager {} with raft ID {:016x}",
                 self.0.config.node_id, consensus.raft_id

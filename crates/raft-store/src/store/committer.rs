@@ -1,9 +1,9 @@
-//! Group commit for the replicated store. Transactions are batched while a command is in flight, and the batch becomes
-//! the next command.
+//! Group commit for the replicated store. Transactions are batched while a command is in flight,
+//! and the batch becomes the next command.
 //!
-//! Only one command is in flight at a time. The next batch is built on the expected result of that command and is only
-//! proposed if the command succeeds; otherwise its transactions are retried. Each transaction therefore observes all
-//! previous ones, even if they share a sync.
+//! Only one command is in flight at a time. The next batch is built on the expected result of that
+//! command and is only proposed if the command succeeds; otherwise its transactions are retried.
+//! Each transaction therefore observes all previous ones, even if they share a sync.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,21 +27,22 @@ use crate::tables::subscription::Publisher;
 use crate::tables::transaction::Transaction;
 use crate::tables::view::View;
 
-/// Maximum number of attempts for a transaction that depends on a command that failed. Only membership and leader
-/// changes cause this, so retries are rare.
+/// Maximum number of attempts for a transaction that depends on a command that failed. Only
+/// membership and leader changes cause this, so retries are rare.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction that does not fit in
-/// the open batch must run again. With a lower limit, slow reconciler transactions would be rerun whenever status
-/// reports from thousands of agents fill the batch.
+/// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction
+/// that does not fit in the open batch must run again. With a lower limit, slow reconciler
+/// transactions would be rerun whenever status reports from thousands of agents fill the batch.
 const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 
-/// Number of runtime yields without a new transaction before a batch is proposed. More than one is needed, because
-/// callers that just received a response may still be preparing their next transaction on another thread.
+/// Number of runtime yields without a new transaction before a batch is proposed. More than one is
+/// needed, because callers that just received a response may still be preparing their next
+/// transaction on another thread.
 const IDLE_YIELDS: usize = 3;
 
-/// Time after which a batch stops waiting for more transactions. A steady stream of them would otherwise keep it open
-/// until its first callers time out.
+/// Time after which a batch stops waiting for more transactions. A steady stream of them would
+/// otherwise keep it open until its first callers time out.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Batches transactions and proposes them to Raft.
@@ -121,7 +122,8 @@ struct PendingBatch {
 
 /// Result of submitting a transaction to the queue.
 enum Submission<R, E> {
-    /// The transaction was read-only or failed. The result is only valid if its base state is committed.
+    /// The transaction was read-only or failed. The result is only valid if its base state is
+    /// committed.
     NoWrites(Result<R, E>, Option<PendingBatch>),
     /// The transaction was added to the open batch.
     Joined(R, PendingBatch),
@@ -224,7 +226,8 @@ impl Committer {
                 None => Outcome::Applied,
             };
 
-            // A read-only result is not replicated, so confirm that no other leader has been elected since.
+            // A read-only result is not replicated, so confirm that no other leader has been
+            // elected since.
             if !has_writes && matches!(outcome, Outcome::Applied) {
                 outcome = consensus.confirm_leadership(term).boxed().await.into();
             }
@@ -326,8 +329,8 @@ impl Committer {
         outcome_tx.send_replace(Some(outcome));
     }
 
-    /// Yields so that callers of the previous command can join. They often submit again immediately, and one large
-    /// command needs less disk I/O than two alternating ones.
+    /// Yields so that callers of the previous command can join. They often submit again
+    /// immediately, and one large command needs less disk I/O than two alternating ones.
     async fn wait_for_more_transactions(&self, id: u64) {
         let mut last_count = 0;
         let mut idle_yields = 0;
@@ -364,7 +367,8 @@ impl Committer {
         Some(ClosedBatch { term, command: Some(Command(command)), outcome_tx })
     }
 
-    /// Waits for the outcome of a batch. On timeout, a batch that was not proposed yet is abandoned.
+    /// Waits for the outcome of a batch. On timeout, a batch that was not proposed yet is
+    /// abandoned.
     async fn wait_for_outcome(
         &self,
         consensus: &ErasedArc<Consensus>,

@@ -1,5 +1,6 @@
-//! Model-based tests. Random single and batched transactions run against the store and a map-based model. The results
-//! and state must match, including on another replica, for a subscriber, and after a snapshot restore.
+//! Model-based tests. Random single and batched transactions run against the store and a map-based
+//! model. The results and state must match, including on another replica, for a subscriber, and
+//! after a snapshot restore.
 
 use std::collections::BTreeMap;
 

@@ -34,7 +34,8 @@ pub(crate) struct Precomputed {
     pub(crate) applied: AppliedCommand,
 }
 
-/// Passes a precomputed result from the proposer to the local state machine, which avoids applying the command twice.
+/// Passes a precomputed result from the proposer to the local state machine, which avoids applying
+/// the command twice.
 #[derive(Clone, Default)]
 pub(crate) struct PrecomputedCell(Arc<Mutex<Option<Precomputed>>>);
 

@@ -1,9 +1,10 @@
-//! Transaction batches. Each transaction runs on the result of the previous ones, and all are committed as one command
-//! with one sync.
+//! Transaction batches. Each transaction runs on the result of the previous ones, and all are
+//! committed as one command with one sync.
 //!
-//! `committer` fills and proposes batches; this module performs no I/O. Transactions appear sequential to their callers,
-//! while replicas only observe the final state. A batch modifies a private copy of the tables, which equals the result
-//! of applying its command, so the proposer does not need to apply it again.
+//! `committer` fills and proposes batches; this module performs no I/O. Transactions appear
+//! sequential to their callers, while replicas only observe the final state. A batch modifies a
+//! private copy of the tables, which equals the result of applying its command, so the proposer
+//! does not need to apply it again.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -86,8 +87,9 @@ impl Batch {
         self.working_view.as_ref()?.request_version(request_id)
     }
 
-    /// Starts a transaction, which must be committed or rolled back. Returns `None` if the batch is aborted. Objects
-    /// written in the batch already have their final version, so updates based on older versions are rejected.
+    /// Starts a transaction, which must be committed or rolled back. Returns `None` if the batch is
+    /// aborted. Objects written in the batch already have their final version, so updates based on
+    /// older versions are rejected.
     pub(crate) fn begin(&mut self) -> Option<Transaction> {
         let working = self.working_view.take()?;
         Some(Transaction::new(self.base.clone(), working, self.index, self.now))

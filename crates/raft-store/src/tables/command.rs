@@ -1,4 +1,5 @@
-//! Encodes a [`RaftCommand`] directly from the changed objects, which avoids cloning objects shared with the tables.
+//! Encodes a [`RaftCommand`] directly from the changed objects, which avoids cloning objects shared
+//! with the tables.
 
 use prost::Message;
 use prost::bytes::Bytes;
@@ -10,7 +11,8 @@ use swarm_api::{Object, RaftCommand, StoreAction};
 use super::object;
 use crate::tables::change::{Action, Change};
 
-/// Protobuf keys matching `proto/`: the field number and wire type 2 (length-delimited) or 0 (varint).
+/// Protobuf keys matching `proto/`: the field number and wire type 2 (length-delimited) or 0
+/// (varint).
 const COMMAND_ACTIONS: u8 = 1 << 3 | 2;
 const ACTION_CREATE: u8 = 1 << 3 | 2;
 const ACTION_UPDATE: u8 = 2 << 3 | 2;

@@ -1,5 +1,5 @@
-//! Decodes a [`RaftCommand`] with one allocation for each distinct task spec. A command can contain thousands of tasks, and
-//! their specs are most of its size.
+//! Decodes a [`RaftCommand`] with one allocation for each distinct task spec. A command can contain
+//! thousands of tasks, and their specs are most of its size.
 
 use std::collections::HashMap;
 
@@ -19,7 +19,8 @@ const ACTION_UPDATE: u32 = 2;
 const OBJECT_TASK: u32 = 3;
 const TASK_SPEC: u32 = 3;
 
-/// Returns the same command as [`Message::decode`]. Its tasks share their specs with each other and with those in `state`.
+/// Returns the same command as [`Message::decode`]. Its tasks share their specs with each other and
+/// with those in `state`.
 pub(crate) fn decode_command(state: &State, bytes: &[u8]) -> Result<RaftCommand, DecodeError> {
     let mut decoder = Decoder { state, specs: HashMap::new() };
     decode_with(bytes, |command: &mut RaftCommand, field, body| {
@@ -88,7 +89,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Decodes a message. Each length-delimited field is first offered to `intercept`, which returns whether it has handled it.
+/// Decodes a message. Each length-delimited field is first offered to `intercept`, which returns
+/// whether it has handled it.
 fn decode_with<'a, M: Message + Default>(
     mut bytes: &'a [u8],
     mut intercept: impl FnMut(&mut M, u32, &'a [u8]) -> Result<bool, DecodeError>,

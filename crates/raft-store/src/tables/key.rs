@@ -8,8 +8,9 @@ use crate::error::StoreError;
 /// Maximum ID length in bytes. Generated IDs have 25 characters.
 pub(crate) const MAX_ID_BYTES: usize = 31;
 
-/// Zero-padded ID followed by its length, as big-endian words. Sorts in the same order as the string. The words are
-/// separate fields because an array is several times slower to compare in unoptimized builds.
+/// Zero-padded ID followed by its length, as big-endian words. Sorts in the same order as the
+/// string. The words are separate fields because an array is several times slower to compare in
+/// unoptimized builds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key(u64, u64, u64, u64);
 

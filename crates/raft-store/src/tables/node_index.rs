@@ -1,7 +1,8 @@
 //! Task IDs by node.
 //!
-//! A commit that assigns tasks adds one or two to each of thousands of nodes. In a persistent tree, each of them would copy
-//! several pages, so additions are prepended to a short list and moved to the node's tree in batches.
+//! A commit that assigns tasks adds one or two to each of thousands of nodes. In a persistent tree,
+//! each of them would copy several pages, so additions are prepended to a short list and moved to
+//! the node's tree in batches.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Tables and secondary indexes, stored in persistent maps so that cloning only increments a few reference counts.
+//! Tables and secondary indexes, stored in persistent maps so that cloning only increments a few
+//! reference counts.
 //!
 //! This module performs no validation; `apply` validates before writing. Reads use [`crate::View`].
 
@@ -17,14 +18,15 @@ use super::object::KIND_COUNT;
 use super::summary::TaskSummaries;
 use crate::tables::change::{Action, Change};
 
-/// Number of request IDs retained for deduplication. This covers minutes at full load, and clients retry within seconds.
+/// Number of request IDs retained for deduplication. This covers minutes at full load, and clients
+/// retry within seconds.
 pub(crate) const MAX_REQUEST_IDS: usize = 10_000;
 
 /// Key in the node index for the tasks that have no node. It is the empty ID, which no node has.
 pub(crate) const UNASSIGNED: Key = Key::MIN;
 
-/// Table row, compared by pointer. Every write allocates a new object, and comparing by value would force a diff to read
-/// all neighbors of each changed row.
+/// Table row, compared by pointer. Every write allocates a new object, and comparing by value would
+/// force a diff to read all neighbors of each changed row.
 #[derive(Clone)]
 struct Row(Arc<Object>);
 
@@ -46,7 +48,8 @@ impl Table {
         self.get_by_id(&id.into())
     }
 
-    // Not generic and not inlined, so that callers that are optimized for size do not compile their own, slower lookup.
+    // Not generic and not inlined, so that callers that are optimized for size do not compile their
+    // own, slower lookup.
     #[inline(never)]
     fn get_by_id(&self, id: &Key) -> Option<&Arc<Object>> {
         self.by_id.get(id).map(|Row(object)| object)
@@ -94,8 +97,8 @@ impl Table {
     }
 }
 
-/// Secondary index from a key to object IDs. It uses a single set because most groups are small, and stores only IDs
-/// because most updates do not change indexed fields.
+/// Secondary index from a key to object IDs. It uses a single set because most groups are small,
+/// and stores only IDs because most updates do not change indexed fields.
 #[derive(Clone)]
 pub(crate) struct Index<K>(OrdSet<(K, Key)>);
 
@@ -172,7 +175,8 @@ pub(crate) struct Indexes {
 }
 
 impl Indexes {
-    /// Updates the indexes for an object that changes from `old` to `new`. `None` means that the object does not exist.
+    /// Updates the indexes for an object that changes from `old` to `new`. `None` means that the
+    /// object does not exist.
     fn update(&mut self, id: &Key, old: Option<&Object>, new: Option<&Object>) {
         let object = old.or(new);
         if object.and_then(Task::from_object).is_some() {
@@ -272,8 +276,8 @@ impl State {
         self.requests_by_version.iter().map(|(version, id)| (&**id, *version))
     }
 
-    /// Wraps an object for storage. Tasks with the same service and spec version share one spec allocation. `old` is the
-    /// stored version of the object, if it is at hand.
+    /// Wraps an object for storage. Tasks with the same service and spec version share one spec
+    /// allocation. `old` is the stored version of the object, if it is at hand.
     pub(crate) fn share_spec(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let stored = old.and_then(Task::from_object).and_then(|old| old.spec.as_ref());

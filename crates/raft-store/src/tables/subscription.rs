@@ -13,19 +13,22 @@ use super::state::State;
 use crate::tables::selector::Selector;
 use crate::tables::view::View;
 
-/// Number of changes retained for lagging and resuming subscribers. Each change holds the previous object, which totals
-/// about 10 MB with large tasks.
+/// Number of changes retained for lagging and resuming subscribers. Each change holds the previous
+/// object, which totals about 10 MB with large tasks.
 const MAX_BUFFERED_CHANGES: usize = 4096;
-/// Number of changes to other objects that outlast the task changes around them. Each version of a service holds its
-/// revisions, about 60 kB, and without task changes in between, a buffer of the full size would fill up with them.
+/// Number of changes to other objects that outlast the task changes around them. Each version of a
+/// service holds its revisions, about 60 kB, and without task changes in between, a buffer of the
+/// full size would fill up with them.
 const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 
-/// Error for a subscriber that missed commits and must restart from a full view with [`Subscription::resync`].
+/// Error for a subscriber that missed commits and must restart from a full view with
+/// [`Subscription::resync`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("subscriber fell behind and must resynchronize")]
 pub struct Lagged;
 
-/// Recent commits. A second buffer omits tasks, so that a large deployment does not evict the changes to other objects.
+/// Recent commits. A second buffer omits tasks, so that a large deployment does not evict the
+/// changes to other objects.
 #[derive(Default)]
 struct History {
     all: RecentCommits,
@@ -67,7 +70,8 @@ impl RecentCommits {
         self.commits.push_back(commit);
     }
 
-    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes. Keeps the latest commit.
+    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes.
+    /// Keeps the latest commit.
     fn evict(&mut self, limit: usize, max_version: u64) {
         while self.change_count > limit && self.commits.len() > 1 {
             let Some(oldest) = self.commits.pop_front_if(|c| c.version <= max_version) else {
@@ -169,7 +173,8 @@ impl Publisher {
     }
 }
 
-/// Stream of commits starting at an exact version. Yields every commit in order or fails with [`Lagged`].
+/// Stream of commits starting at an exact version. Yields every commit in order or fails with
+/// [`Lagged`].
 pub struct Subscription {
     publisher: Arc<Publisher>,
     notifier: watch::Receiver<u64>,
@@ -182,20 +187,21 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Returns the latest view for which all commits have been yielded, which initially is the view at the time of
-    /// subscription. Unless the subscription was resumed from a version, its first commit directly follows that initial
-    /// view.
+    /// Returns the latest view for which all commits have been yielded, which initially is the view
+    /// at the time of subscription. Unless the subscription was resumed from a version, its first
+    /// commit directly follows that initial view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// Returns the version of the last yielded or skipped commit, from which a new subscription can resume.
+    /// Returns the version of the last yielded or skipped commit, from which a new subscription can
+    /// resume.
     pub fn version(&self) -> u64 {
         self.cursor
     }
 
-    /// Restricts the subscription to objects that match one of `selectors` before or after a change. Commits without a
-    /// matching change are skipped. An empty list matches all changes.
+    /// Restricts the subscription to objects that match one of `selectors` before or after a
+    /// change. Commits without a matching change are skipped. An empty list matches all changes.
     #[must_use]
     pub fn with_selectors(mut self, selectors: Vec<Selector>) -> Self {
         self.selectors = selectors;
@@ -218,12 +224,14 @@ impl Subscription {
         (!changes.is_empty()).then(|| Arc::new(Commit { version, changes }))
     }
 
-    /// Waits for the next commit. After [`Lagged`], it keeps failing until [`Self::resync`] is called. Cancel safe.
+    /// Waits for the next commit. After [`Lagged`], it keeps failing until [`Self::resync`] is
+    /// called. Cancel safe.
     pub async fn next(&mut self) -> Result<Arc<Commit>, Lagged> {
         self.wait_for_next(self.may_match_tasks()).await
     }
 
-    /// Like [`Self::next`], but skips changes to tasks, which therefore cost nothing and cannot cause [`Lagged`].
+    /// Like [`Self::next`], but skips changes to tasks, which therefore cost nothing and cannot
+    /// cause [`Lagged`].
     pub async fn next_without_tasks(&mut self) -> Result<Arc<Commit>, Lagged> {
         self.wait_for_next(false).await
     }
@@ -241,7 +249,8 @@ impl Subscription {
                 }
             }
 
-            // The channel cannot close while the publisher is held, and a resync would be correct anyway.
+            // The channel cannot close while the publisher is held, and a resync would be correct
+            // anyway.
             self.notifier.changed().await.map_err(|_| Lagged)?;
         }
     }
@@ -274,7 +283,8 @@ impl Subscription {
         let is_last = next.as_ref().is_some_and(|commit| {
             recent.commits.back().is_some_and(|last| last.version == commit.version)
         });
-        // Skipped task changes must advance the view too, which would otherwise retain the old tasks.
+        // Skipped task changes must advance the view too, which would otherwise retain the old
+        // tasks.
         let has_skipped = !has_tasks && next.is_none();
         if !is_last && !has_skipped {
             return Ok(next);
@@ -292,10 +302,12 @@ impl Subscription {
         Ok(next)
     }
 
-    /// Recovers from [`Lagged`] by returning all changes up to the latest view as a single commit. Intermediate states
-    /// are omitted, and some changes may already have been yielded. The cost is proportional to the number of changes.
+    /// Recovers from [`Lagged`] by returning all changes up to the latest view as a single commit.
+    /// Intermediate states are omitted, and some changes may already have been yielded. The cost is
+    /// proportional to the number of changes.
     ///
-    /// Do not use this on a subscription resumed from a version, because changes before its initial view may be missing.
+    /// Do not use this on a subscription resumed from a version, because changes before its initial
+    /// view may be missing.
     pub fn catch_up(&mut self) -> Commit {
         let before = self.view.clone();
         let view = self.resync();

@@ -1,4 +1,5 @@
-//! Task summaries by service. They are maintained with every write, so listing services does not read their tasks.
+//! Task summaries by service. They are maintained with every write, so listing services does not
+//! read their tasks.
 
 use imbl::{OrdMap, OrdSet};
 use swarm_api::id::Id;
@@ -7,7 +8,8 @@ use swarm_api::{Service, Task, TaskState};
 
 use super::key::Key;
 
-/// Summary of a service's tasks. If it is equal in two committed views of one store, so are the tasks.
+/// Summary of a service's tasks. If it is equal in two committed views of one store, so are the
+/// tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TaskSummary {
     /// Number of tasks in any state.

@@ -1,7 +1,7 @@
 //! Atomic transactions with read-your-writes semantics.
 //!
-//! A transaction is created by [`crate::Store::transact`]. It modifies the working tables of its batch directly and is
-//! rolled back if it is rejected.
+//! A transaction is created by [`crate::Store::transact`]. It modifies the working tables of its
+//! batch directly and is rolled back if it is rejected.
 
 use std::sync::Arc;
 
@@ -57,8 +57,8 @@ impl Transaction {
         &self.working
     }
 
-    /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the ID or name is in use,
-    /// and [`StoreError::Invalid`] if the ID is empty or too long.
+    /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the
+    /// ID or name is in use, and [`StoreError::Invalid`] if the ID is empty or too long.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         key::validate(T::NOUN, object.id())?;
         if self.working.get_including_deleted::<T>(object.id()).is_some() {
@@ -73,8 +73,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
-    /// this transaction.
+    /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object`
+    /// was read, except by this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let old = Arc::clone(self.require_existing::<T>(object.id())?);
 
@@ -110,7 +110,8 @@ impl Transaction {
         self.undo_log.is_empty()
     }
 
-    /// Returns whether the transaction creates an object or grows one by more than `tolerance_bytes`.
+    /// Returns whether the transaction creates an object or grows one by more than
+    /// `tolerance_bytes`.
     pub fn grows_store(&self, tolerance_bytes: usize) -> bool {
         self.undo_log.iter().any(|UndoRecord { before, after, .. }| {
             let after = after.as_ref().map_or(0, |o| o.encoded_len());
@@ -159,7 +160,8 @@ impl Transaction {
         self.record_undo((T::KIND, id), before, Some(object))
     }
 
-    /// Records a write, creating the undo record on the first write to an object. Returns its position.
+    /// Records a write, creating the undo record on the first write to an object. Returns its
+    /// position.
     fn record_undo(
         &mut self,
         key: (Kind, Key),
@@ -180,7 +182,8 @@ impl Transaction {
         Arc::make_mut(&mut self.working.0)
     }
 
-    /// Returns an upper bound on the encoded size of the writes, or `None` if they have no net effect.
+    /// Returns an upper bound on the encoded size of the writes, or `None` if they have no net
+    /// effect.
     pub(crate) fn encoded_size(&self) -> Option<usize> {
         let mut size = None;
         for UndoRecord { before, after, .. } in &self.undo_log {

@@ -83,7 +83,8 @@ impl View {
         self.0.table(T::KIND).get(id).and_then(downcast_live)
     }
 
-    /// Like [`Self::get`], but includes objects that are pending deletion because they are still in use.
+    /// Like [`Self::get`], but includes objects that are pending deletion because they are still in
+    /// use.
     pub fn get_including_deleted<T: Stored>(&self, id: &Id<T>) -> Option<&T> {
         self.0.table(T::KIND).get(id).and_then(downcast)
     }
@@ -104,8 +105,8 @@ impl View {
         self.0.table(T::KIND).iter().filter_map(downcast_live)
     }
 
-    /// Returns the old and new value of each object that differs from the `earlier` view. The cost is proportional to
-    /// the number of changes.
+    /// Returns the old and new value of each object that differs from the `earlier` view. The cost
+    /// is proportional to the number of changes.
     pub fn changes_since<'a, T: Stored>(
         &'a self,
         earlier: &'a View,
@@ -119,10 +120,11 @@ impl View {
         self.0.table(T::KIND).len()
     }
 
-    /// Resolves a user-supplied reference by full ID, then by exact name (or hostname for nodes), then by unique ID prefix.
+    /// Resolves a user-supplied reference by full ID, then by exact name (or hostname for nodes),
+    /// then by unique ID prefix.
     ///
-    /// A host that left and rejoined has multiple node entries. A shared hostname resolves to the only node that is not
-    /// down, unless that node has a hostname conflict.
+    /// A host that left and rejoined has multiple node entries. A shared hostname resolves to the
+    /// only node that is not down, unless that node has a hostname conflict.
     pub fn resolve<'a, T: Stored>(&'a self, reference: &str) -> Result<&'a T, ResolveError> {
         if reference.is_empty() {
             return Err(not_found::<T>(reference));
@@ -149,8 +151,8 @@ impl View {
         }
     }
 
-    /// Returns the nodes with this hostname. If exactly one is not down and it has no hostname conflict, returns only
-    /// that node. Empty for other kinds.
+    /// Returns the nodes with this hostname. If exactly one is not down and it has no hostname
+    /// conflict, returns only that node. Empty for other kinds.
     fn by_hostname<'a, T: Stored>(&'a self, hostname: &str) -> Vec<&'a T> {
         if T::KIND != Node::KIND {
             return Vec::new();
@@ -194,7 +196,8 @@ impl View {
         self.lookup(index.range_while((service, 0), move |(id, _)| *id == service))
     }
 
-    /// Returns the service's tasks that have another spec version than the service, without reading its other tasks.
+    /// Returns the service's tasks that have another spec version than the service, without reading
+    /// its other tasks.
     pub fn outdated_tasks<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
         let id = Key::from(service.id());
         let current = service.spec_version;
@@ -210,7 +213,8 @@ impl View {
         self.0.indexes().task_summaries.get(service_id)
     }
 
-    /// Returns the first task of each service, including removed services. The cost is proportional to the number of services.
+    /// Returns the first task of each service, including removed services. The cost is proportional
+    /// to the number of services.
     pub fn first_task_per_service(&self) -> impl Iterator<Item = &Task> {
         let mut next = (Key::MIN, 0);
         std::iter::from_fn(move || {

@@ -1,5 +1,5 @@
-//! Committed entries never change: no replica commits a different entry at the same index, or truncates its log below
-//! its commit index.
+//! Committed entries never change: no replica commits a different entry at the same index, or
+//! truncates its log below its commit index.
 
 use std::collections::BTreeMap;
 

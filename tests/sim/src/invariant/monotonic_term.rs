@@ -1,4 +1,5 @@
-//! A replica's term never decreases and it votes at most once per term, even across a power failure.
+//! A replica's term never decreases and it votes at most once per term, even across a power
+//! failure.
 
 use std::collections::BTreeMap;
 

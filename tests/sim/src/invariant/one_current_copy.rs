@@ -1,5 +1,6 @@
-//! A volume has one writable copy: its node changes only together with a higher generation, and every started task that
-//! should keep running is bound to that copy. The `volume` module checks the data in the copies.
+//! A volume has one writable copy: its node changes only together with a higher generation, and
+//! every started task that should keep running is bound to that copy. The `volume` module checks
+//! the data in the copies.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Each slot has one task with desired state `Running`. A second is allowed only as a replacement: during a start-first
-//! update, or while the first is being moved off its node.
+//! Each slot has one task with desired state `Running`. A second is allowed only as a replacement:
+//! during a start-first update, or while the first is being moved off its node.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
 
-/// Number of commits for which an extra task is tolerated. Reverting a drain leaves two tasks in a slot until the next
-/// reconciliation.
+/// Number of commits for which an extra task is tolerated. Reverting a drain leaves two tasks in a
+/// slot until the next reconciliation.
 const GRACE_COMMITS: u64 = 20;
 
 /// Service ID, slot number and, for global services, node ID.

@@ -1,5 +1,5 @@
-//! Tasks are assigned only to nodes that are ready, active and satisfy the constraints. A task that is restarted
-//! after an unsuccessful move can also be assigned to the draining node of its volume.
+//! Tasks are assigned only to nodes that are ready, active and satisfy the constraints. A task that
+//! is restarted after an unsuccessful move can also be assigned to the draining node of its volume.
 
 use std::collections::BTreeSet;
 

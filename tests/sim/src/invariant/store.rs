@@ -1,4 +1,5 @@
-//! Invariants on the store contents, independent of the replica. Each version is checked at most once.
+//! Invariants on the store contents, independent of the replica. Each version is checked at most
+//! once.
 
 use swarm_raft_store::View;
 
@@ -10,7 +11,8 @@ pub trait StoreInvariant: Send {
     fn check(&mut self, view: &View) -> Result<(), String>;
 }
 
-/// Adapter that runs a [`StoreInvariant`] only on store versions that are newer than every version checked so far.
+/// Adapter that runs a [`StoreInvariant`] only on store versions that are newer than every version
+/// checked so far.
 #[derive(Default)]
 pub struct LatestVersion<T> {
     invariant: T,

@@ -29,7 +29,8 @@ impl Fixture {
         Self { host, status, ..Self::default() }
     }
 
-    /// Sets the log to new entries with these terms, starting at index 1. Digests are derived from the term and index.
+    /// Sets the log to new entries with these terms, starting at index 1. Digests are derived from
+    /// the term and index.
     fn with_log(mut self, terms: &[u64]) -> Self {
         let entry = |(offset, term): (usize, &u64)| EntrySummary {
             term: *term,
@@ -247,7 +248,8 @@ fn detects_task_state_regression_or_node_change() {
 
 #[test]
 fn accepts_unique_names() {
-    // The store rejects duplicate names, so a violation cannot be constructed here. See the store's model test.
+    // The store rejects duplicate names, so a violation cannot be constructed here. See the store's
+    // model test.
     let snapshots = views(vec![Box::new(|tx| {
         tx.create(secret("a", "x"))?;
         tx.create(secret("b", "y"))

@@ -56,8 +56,9 @@ impl StoreInvariant for UniqueAddresses {
                 claim(format!("{} in {}", attachment.address, attachment.network_id), &task.id)?;
             }
 
-            // Host ports are bound when a task starts. A task that was only prepared never bound them, even if it has
-            // since been shut down, so its predecessor in the slot may still hold them.
+            // Host ports are bound when a task starts. A task that was only prepared never bound
+            // them, even if it has since been shut down, so its predecessor in the slot may still
+            // hold them.
             if task.state() < TaskState::Starting && task.desired_state() != TaskState::Running {
                 continue;
             }

@@ -1,5 +1,5 @@
-//! All disk writes are slow because of competing I/O. Managers must keep committing, and slow disks must not trigger an
-//! election.
+//! All disk writes are slow because of competing I/O. Managers must keep committing, and slow disks
+//! must not trigger an election.
 
 use std::sync::Arc;
 use std::time::Duration;

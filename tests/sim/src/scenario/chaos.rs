@@ -1,5 +1,5 @@
-//! Clients run while faults are injected. After healing, the group must converge to one state and the history must be
-//! linearizable.
+//! Clients run while faults are injected. After healing, the group must converge to one state and
+//! the history must be linearizable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::world::{Settings, World};
 use crate::{fault, membership};
 
 const CLIENT_COUNT: usize = 4;
-/// Maximum time from healing to the next acknowledged write. Allows for two elections and in-flight operations.
+/// Maximum time from healing to the next acknowledged write. Allows for two elections and in-flight
+/// operations.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time for all members to converge.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! The leader crashes repeatedly, and the election timeout range is so narrow that the survivors often campaign
-//! simultaneously. Split votes must not repeat indefinitely.
+//! The leader crashes repeatedly, and the election timeout range is so narrow that the survivors
+//! often campaign simultaneously. Split votes must not repeat indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::world::{Settings, World};
 
 /// Number of leader crashes.
 const CRASH_COUNT: usize = 8;
-/// Maximum time until the survivors acknowledge a write. Allows for about a dozen consecutive split votes.
+/// Maximum time until the survivors acknowledge a write. Allows for about a dozen consecutive split
+/// votes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn settings(_seed: u64) -> Settings {

@@ -1,6 +1,6 @@
-//! One manager, an operator with a constrained workload, and hundreds of agents that crash, disconnect and send late or
-//! duplicate reports. The task invariants must hold throughout. Capacity is sufficient, so every service must match its
-//! spec after healing.
+//! One manager, an operator with a constrained workload, and hundreds of agents that crash,
+//! disconnect and send late or duplicate reports. The task invariants must hold throughout.
+//! Capacity is sufficient, so every service must match its spec after healing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! The leader's process exits while a client writes. The followers observe the exit and must replace the leader long
-//! before an election timeout, but a minority that wrongly reports an exit must not start an election.
+//! The leader's process exits while a client writes. The followers observe the exit and must
+//! replace the leader long before an election timeout, but a minority that wrongly reports an exit
+//! must not start an election.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,8 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     Ok(format!("{ROUNDS} exits, longest failover {slowest:?}"))
 }
 
-/// Makes the largest possible minority believe that the leader has exited. No member may change its term.
+/// Makes the largest possible minority believe that the leader has exited. No member may change its
+/// term.
 async fn report_falsely(world: &Arc<World>) -> Result<(), String> {
     let terms_before = current_terms(world);
     let (leader, _) = world.leader().ok_or("no leader")?;

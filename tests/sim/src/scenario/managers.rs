@@ -1,5 +1,5 @@
-//! Full managers: every host runs the leader services, agents register with the current leader, and an operator uses the
-//! API. Every service must match its spec after healing.
+//! Full managers: every host runs the leader services, agents register with the current leader, and
+//! an operator uses the API. Every service must match its spec after healing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
 const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
-/// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the five-second restart
-/// delay and update monitor period.
+/// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the
+/// five-second restart delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub fn settings(seed: u64) -> Settings {
@@ -82,7 +82,8 @@ pub async fn run(
     ))
 }
 
-/// Crashes and restarts the leader at random intervals. The chaos faults leave a quorum too rarely for moves to complete.
+/// Crashes and restarts the leader at random intervals. The chaos faults leave a quorum too rarely
+/// for moves to complete.
 async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
     while stop.run_until_cancelled(sleep(world.random_millis(2_000..20_000))).await.is_some() {
         let Some((host, _)) = world.leader() else { continue };
@@ -92,7 +93,8 @@ async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
     }
 }
 
-/// Checks that the current copy of each volume has all writes. Returns the number of volumes that have moved.
+/// Checks that the current copy of each volume has all writes. Returns the number of volumes that
+/// have moved.
 fn check_volumes(world: &World) -> Result<usize, String> {
     let (_, instance) = world.leader().ok_or("no leader")?;
     let view = instance.replica.store().view();
@@ -145,13 +147,14 @@ pub async fn supervise(world: Arc<World>) {
     }
 }
 
-/// Waits until every service matches its spec. Returns the elapsed time and the number of running tasks.
+/// Waits until every service matches its spec. Returns the elapsed time and the number of running
+/// tasks.
 pub async fn wait_converged(world: &Arc<World>) -> Result<(Duration, usize), String> {
     wait_on_leader(world, check_services).await
 }
 
-/// Waits until the leader's store passes `check` and none of its controllers is failing. Returns the
-/// elapsed time and the result of the check.
+/// Waits until the leader's store passes `check` and none of its controllers is failing. Returns
+/// the elapsed time and the result of the check.
 pub async fn wait_on_leader<T>(
     world: &World,
     check: impl Fn(&View) -> Result<T, String>,

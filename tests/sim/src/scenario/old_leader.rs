@@ -1,6 +1,7 @@
-//! Five voters are partially partitioned. The leader can reach only one follower, called the bridge. The bridge can also
-//! reach two other voters, with which it forms a quorum, and the fifth voter is isolated. The leader cannot commit and
-//! must not prevent that quorum from electing a new leader.
+//! Five voters are partially partitioned. The leader can reach only one follower, called the
+//! bridge. The bridge can also reach two other voters, with which it forms a quorum, and the fifth
+//! voter is isolated. The leader cannot commit and must not prevent that quorum from electing a new
+//! leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,9 @@ use crate::membership;
 use crate::scenario::chaos;
 use crate::world::World;
 
-/// Maximum time for the connected quorum to acknowledge a write. In this time, the old leader must detect that it has
-/// lost quorum, the bridge must stop honoring the old leader's lease, and one or two elections must complete.
+/// Maximum time for the connected quorum to acknowledge a write. In this time, the old leader must
+/// detect that it has lost quorum, the bridge must stop honoring the old leader's lease, and one or
+/// two elections must complete.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {

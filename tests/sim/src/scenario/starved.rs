@@ -1,5 +1,5 @@
-//! CPU-starved managers, with all work delayed. They must keep their leader and replace it after a crash, although more
-//! slowly than healthy managers.
+//! CPU-starved managers, with all work delayed. They must keep their leader and replace it after a
+//! crash, although more slowly than healthy managers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,8 @@ const MAX_LEADER_LOSSES: u32 = 1;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum failover time for starved managers.
 const STARVED_FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Probability per delay change that all hosts stall simultaneously, as when their shared machine pauses.
+/// Probability per delay change that all hosts stall simultaneously, as when their shared machine
+/// pauses.
 const STALL_PROBABILITY: f64 = 0.01;
 
 pub fn settings(_seed: u64) -> Settings {

@@ -1,5 +1,5 @@
-//! Exports an image as an archive for a scan. An image that was fetched only for the export gets no tag, and is removed
-//! afterwards.
+//! Exports an image as an archive for a scan. An image that was fetched only for the export gets no
+//! tag, and is removed afterwards.
 
 use std::collections::HashMap;
 use std::io;
@@ -45,7 +45,8 @@ impl Fetcher {
         self.export(engine, reference, auth, restriction::from_access(access, stack)).await
     }
 
-    /// Exports the local image with this name, or fetches it first. Only managers can fetch it from other nodes.
+    /// Exports the local image with this name, or fetches it first. Only managers can fetch it from
+    /// other nodes.
     pub async fn export(
         &self,
         engine: &Engine,
@@ -75,7 +76,8 @@ impl Fetcher {
         Ok(ExportedImage { archive: self.archive(image, temporary, guard), name })
     }
 
-    /// Returns new connections to the managers. An upload on the session's connection could delay heartbeats.
+    /// Returns new connections to the managers. An upload on the session's connection could delay
+    /// heartbeats.
     pub(in crate::images) fn manager_channels(&self) -> Result<Vec<Channel>, Status> {
         let mut channels = Vec::new();
         for manager in self.session.borrow().message.iter().flat_map(|message| &message.managers) {
@@ -112,7 +114,8 @@ impl Fetcher {
         Ok(reference.pinned(&digest).familiar())
     }
 
-    /// Streams the archive, and then removes the `temporary` image. The task ends early if the stream is dropped.
+    /// Streams the archive, and then removes the `temporary` image. The task ends early if the
+    /// stream is dropped.
     fn archive(
         &self,
         image: Image,
@@ -145,7 +148,8 @@ impl Fetcher {
         ReaderStream::with_capacity(reader, CHUNK_SIZE).chain(failure.flatten_stream()).boxed()
     }
 
-    /// Removes an image unless it may have come into use in the meantime. It is then left to the garbage collection.
+    /// Removes an image unless it may have come into use in the meantime. It is then left to the
+    /// garbage collection.
     async fn remove_unless_used(&self, engine: &Engine, name: &str) {
         let Ok(_no_exports) = self.exports.try_write() else { return };
         let Ok(image) = self.images.get(name).await else { return };

@@ -1,5 +1,5 @@
-//! Minimum throughput for image transfers between nodes. Slower transfers are aborted, because the peer may be hung or
-//! stalling deliberately.
+//! Minimum throughput for image transfers between nodes. Slower transfers are aborted, because the
+//! peer may be hung or stalling deliberately.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +24,8 @@ struct Meter<S> {
 }
 
 impl MinThroughput {
-    /// Limit for the first attempt, far below the speed of a local network. Slower peers are tried only after the registry.
+    /// Limit for the first attempt, far below the speed of a local network. Slower peers are tried
+    /// only after the registry.
     pub const FAST: MinThroughput =
         MinThroughput { bytes: 4 << 20, period: Duration::from_secs(4) };
     /// Limit for the fallback attempt, low enough for a slow link between sites.
@@ -69,7 +70,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends `count` chunks of `size` bytes at one chunk per second and returns the number of bytes received.
+    /// Sends `count` chunks of `size` bytes at one chunk per second and returns the number of bytes
+    /// received.
     async fn bytes_received(
         throughput: MinThroughput,
         size: usize,

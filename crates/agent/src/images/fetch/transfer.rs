@@ -1,7 +1,8 @@
 //! Copies one image from another node. Every blob is verified against its digest.
 //!
-//! A task that is restricted to a stack may reuse only the blobs of that stack. Other blobs are downloaded even if they
-//! are cached. Otherwise a peer could give the task access to another stack's image merely by advertising its digest.
+//! A task that is restricted to a stack may reuse only the blobs of that stack. Other blobs are
+//! downloaded even if they are cached. Otherwise a peer could give the task access to another
+//! stack's image merely by advertising its digest.
 
 use std::collections::HashSet;
 use std::io;
@@ -27,7 +28,8 @@ use crate::images::restriction::to_message;
 
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of rounds. Each round fetches the blobs referenced by the previous one: index, manifest, layers.
+/// Maximum number of rounds. Each round fetches the blobs referenced by the previous one: index,
+/// manifest, layers.
 const MAX_ROUNDS: usize = 4;
 
 /// Transfer error. Only logged, because the next source is tried.
@@ -148,8 +150,9 @@ impl Transfer<'_> {
     }
 }
 
-/// Truncates a blob to its declared size or `MAX_JSON_SIZE`, whichever is larger. The digest is verified only at the
-/// end, so any worker could otherwise block a fetch for hours and fill the disk.
+/// Truncates a blob to its declared size or `MAX_JSON_SIZE`, whichever is larger. The digest is
+/// verified only at the end, so any worker could otherwise block a fetch for hours and fill the
+/// disk.
 fn limit_size(
     chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
     size: Option<u64>,

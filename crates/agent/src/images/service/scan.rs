@@ -1,4 +1,5 @@
-//! Scans for the clients of this node. The node supplies the image, and the leader runs the scanners.
+//! Scans for the clients of this node. The node supplies the image, and the leader runs the
+//! scanners.
 
 use std::future::ready;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +25,8 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum size of a response in bytes, which leaves space for the findings next to an SBOM.
 const MAX_RESPONSE_SIZE: usize = 2 * MAX_SBOM_SIZE;
 
-/// Sends the image to the leader and returns the result. `fetcher` is `None` if this node is not in a cluster.
+/// Sends the image to the leader and returns the result. `fetcher` is `None` if this node is not in
+/// a cluster.
 pub async fn run(
     engine: &Engine,
     fetcher: Option<Fetcher>,
@@ -60,7 +62,8 @@ pub async fn run(
     });
 
     let header = ScanArchiveRequest { image: exported.name, output, ..Default::default() };
-    // The call is boxed, because the compiler cannot prove that an enclosing future that holds it is `Send`.
+    // The call is boxed, because the compiler cannot prove that an enclosing future that holds it
+    // is `Send`.
     let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).boxed().await;
 
     match export_error.get() {
@@ -69,7 +72,8 @@ pub async fn run(
     }
 }
 
-/// Returns a client for the first manager that responds. Fails if the scanners cannot produce `output`.
+/// Returns a client for the first manager that responds. Fails if the scanners cannot produce
+/// `output`.
 async fn connect(fetcher: &Fetcher, output: i32) -> Result<ScannerControlClient<Channel>, Status> {
     let mut last_error = Status::unavailable("no manager is reachable");
     for channel in fetcher.manager_channels()? {

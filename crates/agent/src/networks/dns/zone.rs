@@ -1,8 +1,8 @@
-//! Computes a network's DNS records from the assignments, initially as a full zone and then as incremental changes.
-//! Performs no I/O.
+//! Computes a network's DNS records from the assignments, initially as a full zone and then as
+//! incremental changes. Performs no I/O.
 //!
-//! Several services or tasks may contribute the same record, so records are reference counted. A name changes only when a record
-//! is first added or its last reference is removed.
+//! Several services or tasks may contribute the same record, so records are reference counted. A
+//! name changes only when a record is first added or its last reference is removed.
 //!
 //! An *endpoint* is a service on one network, and its *backends* are its tasks. Its records are
 //! computed in *parts*, one for the service and one for each backend. The *scope* of a record is
@@ -65,7 +65,8 @@ enum RecordKey {
     Name(String),
     /// Container hostname. Used only if no service has the same name.
     Host(String),
-    /// Name of a removed service or hostname of a stopping container. Used only if the name is otherwise unused.
+    /// Name of a removed service or hostname of a stopping container. Used only if the name is
+    /// otherwise unused.
     Fallback(String),
     /// Name of an attached container. The resolver uses it only if no service or task has the name.
     Attached(String),
@@ -82,13 +83,14 @@ enum RecordValue {
     Address(IpAddr),
     Name(String),
     Srv(SrvRecord),
-    /// An attached container's claim to a name: its rank, node ID and address. The lowest rank wins, so the best claim
-    /// sorts first.
+    /// An attached container's claim to a name: its rank, node ID and address. The lowest rank
+    /// wins, so the best claim sorts first.
     Claim(u64, IdBuf<Node>, IpAddr),
 }
 
 impl NetworkRecords {
-    /// Computes the full zone of `network` on node `local_id`. The returned state is used to compute later changes.
+    /// Computes the full zone of `network` on node `local_id`. The returned state is used to
+    /// compute later changes.
     pub fn new(
         assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
@@ -102,7 +104,8 @@ impl NetworkRecords {
         };
 
         let mut zone = Zone::new(&network.name);
-        // The zone is not authoritative for the subnets of a LAN, which contain hosts outside the cluster.
+        // The zone is not authoritative for the subnets of a LAN, which contain hosts outside the
+        // cluster.
         if !plan::driver(network).is_lan() {
             let subnets = std::iter::once(&network.subnet)
                 .chain(&network.extra_subnets)
@@ -191,7 +194,8 @@ impl NetworkRecords {
         Part { endpoint, backend: None, has_ready }
     }
 
-    /// Increments the reference counts of the records of `parts`, and adds the keys of new records to `modified`.
+    /// Increments the reference counts of the records of `parts`, and adds the keys of new records
+    /// to `modified`.
     fn add_records(
         &mut self,
         parts: Vec<Part<'_>>,
@@ -209,7 +213,8 @@ impl NetworkRecords {
         }
     }
 
-    /// Decrements the reference counts of the records of `parts`, and adds the keys of removed records to `modified`.
+    /// Decrements the reference counts of the records of `parts`, and adds the keys of removed
+    /// records to `modified`.
     fn remove_records(
         &mut self,
         parts: Vec<Part<'_>>,
@@ -266,8 +271,8 @@ impl NetworkRecords {
         ZoneChange { stacks: by_stack.into_iter().collect(), ..common }
     }
 
-    /// Returns the addresses of a name. Service and task names take precedence over hostnames, and hostnames over
-    /// fallback names.
+    /// Returns the addresses of a name. Service and task names take precedence over hostnames, and
+    /// hostnames over fallback names.
     fn addresses(&self, stack: Option<&str>, name: &str) -> Option<Vec<IpAddr>> {
         let stack = stack.map(str::to_owned);
         let by_precedence = [RecordKey::Name, RecordKey::Host, RecordKey::Fallback];
@@ -283,8 +288,8 @@ impl NetworkRecords {
         Some(addresses.collect())
     }
 
-    /// Returns the records of a part in each scope: visible to all containers, visible to its own stack, and visible
-    /// only as a fallback.
+    /// Returns the records of a part in each scope: visible to all containers, visible to its own
+    /// stack, and visible only as a fallback.
     fn scoped_records(&self, part: Part<'_>, local_id: &Id<Node>) -> ScopedRecords {
         let endpoint = part.endpoint;
         let task = match part.backend {
@@ -332,8 +337,8 @@ impl NetworkRecords {
         }
     }
 
-    /// Returns the records of an attached container. If several containers claim a name, those on node `local_id` win,
-    /// followed by the oldest claim.
+    /// Returns the records of an attached container. If several containers claim a name, those on
+    /// node `local_id` win, followed by the oldest claim.
     fn attached_records(
         &self,
         container: &Backend,
@@ -357,7 +362,8 @@ impl NetworkRecords {
         in_scope(ALL_STACKS, records).collect()
     }
 
-    /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve to the virtual IP.
+    /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve
+    /// to the virtual IP.
     fn service_records(
         &self,
         endpoint: &EndpointAssignment,
@@ -381,8 +387,9 @@ impl NetworkRecords {
         records
     }
 
-    /// Returns a task's records. Without a virtual IP, the service's names resolve to the eligible tasks. Tasks are
-    /// resolvable as soon as they start, because clustered applications need to discover their peers before becoming ready.
+    /// Returns a task's records. Without a virtual IP, the service's names resolve to the eligible
+    /// tasks. Tasks are resolvable as soon as they start, because clustered applications need to
+    /// discover their peers before becoming ready.
     fn task_records(
         &self,
         Part { endpoint, has_ready, .. }: Part<'_>,
@@ -442,7 +449,8 @@ impl NetworkRecords {
         replaced.collect()
     }
 
-    /// Returns the address of a task with a running container. If the network does not span nodes, the task must be local.
+    /// Returns the address of a task with a running container. If the network does not span nodes,
+    /// the task must be local.
     fn running_address(&self, task: &Backend, local_id: &Id<Node>) -> Option<IpAddr> {
         // A stopping task is neither ready nor starting, but still has its hostnames.
         let has_container = task.ready || task.starting || !task.names.is_empty();
@@ -486,7 +494,8 @@ fn service_key(endpoint: &EndpointAssignment, name: &str) -> RecordKey {
     if endpoint.pending_delete { RecordKey::Fallback(name) } else { RecordKey::Name(name) }
 }
 
-/// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no share of the traffic.
+/// Returns the addresses of the node with the best claim among sorted `values`. Other nodes get no
+/// share of the traffic.
 fn best_claim<'v>(values: impl Iterator<Item = &'v RecordValue>) -> Option<Claim> {
     let mut claims = values
         .filter_map(|value| match value {
@@ -529,7 +538,8 @@ fn in_scope(
         .map(move |(key, value)| ((stack.map(str::to_owned), key), value))
 }
 
-/// Adds SRV records that point to `host` for each declared port, by port number and, if set, by port name.
+/// Adds SRV records that point to `host` for each declared port, by port number and, if set, by
+/// port name.
 fn add_srv_records(
     records: &mut UnscopedRecords,
     endpoint: &EndpointAssignment,

@@ -7,7 +7,8 @@ use swarm_engine::{Engine, cdi, spec as engine};
 
 use super::error::SpecError;
 
-/// Returns an engine spec that has only the host access and namespace modes of `spec`. Performs no I/O.
+/// Returns an engine spec that has only the host access and namespace modes of `spec`. Performs no
+/// I/O.
 pub(super) fn to_engine_access(spec: &ContainerSpec) -> Result<engine::ContainerSpec, SpecError> {
     let access = spec.host_access.clone().unwrap_or_default();
     let devices = access.devices.into_iter().filter(|device| !host_access::is_cdi_device(device));
@@ -49,7 +50,8 @@ fn to_engine_rule(text: &str) -> Result<engine::DeviceRule, SpecError> {
     Ok(engine::DeviceRule { kind, major, minor, access })
 }
 
-/// Replaces the tmpfs that represents `shm_size` with the size of a shared `/dev/shm`, which the tmpfs would hide.
+/// Replaces the tmpfs that represents `shm_size` with the size of a shared `/dev/shm`, which the
+/// tmpfs would hide.
 pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
     if matches!(spec.shm, engine::SharedMemory::Private | engine::SharedMemory::None) {
         return;

@@ -37,7 +37,8 @@ impl From<CreateError> for StepError {
     }
 }
 
-/// Omits the container name, which is implied by the task and would hide the reason in truncated table output.
+/// Omits the container name, which is implied by the task and would hide the reason in truncated
+/// table output.
 impl From<EngineError> for StepError {
     fn from(error: EngineError) -> Self {
         match error {
@@ -55,7 +56,8 @@ impl ContainerController {
         self.node.create_limit.run(|| self.create_with_fallback(images)).await
     }
 
-    /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
+    /// Creates the container. In `auto` mode, falls back to the host user namespace if a private
+    /// one cannot be used.
     async fn create_with_fallback(&self, images: &FetchedImages) -> Result<(), StepError> {
         // A previous daemon created the container, so only its network is restored. The sandbox
         // keeps the user namespace that it has, and no new one is requested.
@@ -84,7 +86,8 @@ impl ContainerController {
         Ok(self.create(ContainerSpec { userns_fallback, ..spec }, HOST_USERNS).await?)
     }
 
-    /// Selects the user namespace. Fails if the task requires a private one and its spec rules that out.
+    /// Selects the user namespace. Fails if the task requires a private one and its spec rules that
+    /// out.
     async fn select_userns(&self, spec: &ContainerSpec) -> Result<Selection, CreateError> {
         let mut user = spec.user.clone();
         if user.is_none() {
@@ -175,7 +178,8 @@ impl ContainerController {
         }
     }
 
-    /// Returns the address for the container's hostname in its hosts file. Many applications resolve their hostname at startup.
+    /// Returns the address for the container's hostname in its hosts file. Many applications
+    /// resolve their hostname at startup.
     fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
         if let Some(first) = self.networks().first() {
             let assigned = first.address.parse().ok();
@@ -194,8 +198,8 @@ impl ContainerController {
         }
     }
 
-    /// Creates the sandbox if one is needed. Returns the container's network mode and the ID mappings of its user
-    /// namespace, if it has one.
+    /// Creates the sandbox if one is needed. Returns the container's network mode and the ID
+    /// mappings of its user namespace, if it has one.
     async fn prepare_network(
         &self,
         userns: UsernsChoice,
@@ -212,7 +216,8 @@ impl ContainerController {
             // This includes `none` with a private user namespace, which only a sandbox provides.
             _ => {
                 let sandbox = self.ensure_sandbox(SandboxSetup::Create(userns)).await?;
-                // A user namespace cannot be added to a sandbox that a previous daemon created without one.
+                // A user namespace cannot be added to a sandbox that a previous daemon created
+                // without one.
                 if is_private && sandbox.id_mappings.is_none() {
                     return Err(CreateError::UserNamespace(
                         "the network namespace belongs to the host user namespace".into(),

@@ -1,9 +1,10 @@
-//! Prevents clients with the `operator` role from mounting a volume backed by a device or network share after the
-//! service that defined it is removed.
+//! Prevents clients with the `operator` role from mounting a volume backed by a device or network
+//! share after the service that defined it is removed.
 //!
-//! The managers can only check volume options in specs, but the options persist in the volume, which any later task
-//! could mount by name. The node therefore labels such a volume when a task creates it, and denies it to tasks defined
-//! by operators. Plugin volumes are denied to them regardless of labels.
+//! The managers can only check volume options in specs, but the options persist in the volume,
+//! which any later task could mount by name. The node therefore labels such a volume when a task
+//! creates it, and denies it to tasks defined by operators. Plugin volumes are denied to them
+//! regardless of labels.
 
 use std::collections::BTreeMap;
 

@@ -23,9 +23,9 @@ pub struct DockerSockets {
 }
 
 impl DockerSockets {
-    /// Redirects mounts of the Docker socket to this daemon's socket, even if another engine owns that path on the node.
-    /// The daemon's sockets are hidden from directory mounts, so a container must mount a socket by path and have the
-    /// required access.
+    /// Redirects mounts of the Docker socket to this daemon's socket, even if another engine owns
+    /// that path on the node. The daemon's sockets are hidden from directory mounts, so a container
+    /// must mount a socket by path and have the required access.
     pub fn apply_to_spec(&self, task: &Task, spec: &mut ContainerSpec) -> Result<(), SpecError> {
         let access = task.docker_socket();
         let is_limited = matches!(access, DockerSocket::ReadOnly | DockerSocket::Off);
@@ -58,14 +58,16 @@ impl DockerSockets {
         spec.hidden.push(self.dir.clone());
         if is_limited {
             spec.hidden.extend(self.extra.iter().cloned());
-            // A socket may be reachable through other paths, so the daemon also checks this label on connecting containers.
+            // A socket may be reachable through other paths, so the daemon also checks this label
+            // on connecting containers.
             let value = docker_socket::as_str(access).to_owned();
             spec.labels.insert(docker_socket::LABEL.into(), value);
         }
         Ok(())
     }
 
-    /// Returns whether `path` is one of the daemon's sockets, or a path at which containers get one.
+    /// Returns whether `path` is one of the daemon's sockets, or a path at which containers get
+    /// one.
     pub(super) fn contains(&self, path: &Path) -> bool {
         self.is_api_socket(path)
             || path.starts_with(&self.dir)

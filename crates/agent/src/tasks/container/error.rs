@@ -26,7 +26,8 @@ pub enum SpecError {
     /// The task mounts a full-access daemon socket without permission.
     #[error("mounting {0} requires --docker-socket full")]
     DaemonSocketDenied(PathBuf),
-    /// An operator's task mounts a volume that an admin's service created with a device or network share.
+    /// An operator's task mounts a volume that an admin's service created with a device or network
+    /// share.
     #[error("volume {0} has a device or network share: mounting it requires an admin")]
     AdminOnlyVolume(String),
     /// An operator's task mounts a plugin volume by its name.

@@ -1,4 +1,5 @@
-//! Builds the secret variables and the secret and config files of a task's container, expanding templates. Performs no I/O.
+//! Builds the secret variables and the secret and config files of a task's container, expanding
+//! templates. Performs no I/O.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -25,8 +26,8 @@ pub struct FileBuilder<'a> {
 type TemplateValues<'a> = HashMap<(LookupSource, &'a str), &'a [u8]>;
 
 impl<'a> FileBuilder<'a> {
-    /// Returns the secret files followed by the config files. Fails if a payload is missing, a template cannot be
-    /// expanded, or a UID or GID is invalid.
+    /// Returns the secret files followed by the config files. Fails if a payload is missing, a
+    /// template cannot be expanded, or a UID or GID is invalid.
     pub fn build(&self) -> Result<Vec<engine::SecretFile>, SpecError> {
         let values = self.template_values();
         let mut files = Vec::new();
@@ -41,7 +42,8 @@ impl<'a> FileBuilder<'a> {
         Ok(files)
     }
 
-    /// Returns the variables that secrets set. Fails if a payload is missing or cannot be the value of a variable.
+    /// Returns the variables that secrets set. Fails if a payload is missing or cannot be the value
+    /// of a variable.
     pub fn secret_env(&self) -> Result<engine::SecretEnv, SpecError> {
         let values = self.template_values();
 

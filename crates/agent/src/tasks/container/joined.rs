@@ -1,5 +1,6 @@
-//! Tasks that join the network, PID or IPC namespace of a task of another service. A process cannot be moved to
-//! another namespace, so such a task fails when the joined task exits, and its replacement joins the next one.
+//! Tasks that join the network, PID or IPC namespace of a task of another service. A process cannot
+//! be moved to another namespace, so such a task fails when the joined task exits, and its
+//! replacement joins the next one.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use swarm_spec::grant;
 use super::{ContainerController, fatal};
 use crate::tasks::controller::StepError;
 
-/// Label with the IDs of the joined containers, separated by commas. It lets a restarted daemon resume watching them.
+/// Label with the IDs of the joined containers, separated by commas. It lets a restarted daemon
+/// resume watching them.
 const JOINED_LABEL: &str = "com.docker.swarm.joined-containers";
 /// Interval between checks for a running container of the joined service.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -30,7 +32,8 @@ impl ContainerController {
         access.filter(|access| !access.joined_services().is_empty())
     }
 
-    /// Returns whether the task uses the network namespace of another service, and therefore has no sandbox.
+    /// Returns whether the task uses the network namespace of another service, and therefore has no
+    /// sandbox.
     pub(super) fn joins_network(&self) -> bool {
         self.joining_access().is_some_and(|access| !access.network_service.is_empty())
     }
@@ -102,7 +105,8 @@ impl ContainerController {
         Some(JoinedTask { task: task.clone(), container, pid })
     }
 
-    /// Resolves to the task's error when a container that `container` has joined exits. Never resolves for other tasks.
+    /// Resolves to the task's error when a container that `container` has joined exits. Never
+    /// resolves for other tasks.
     pub(super) async fn joined_container_exit(&self, container: &ContainerState) -> String {
         let ids = match container.labels().get(JOINED_LABEL) {
             Some(ids) if self.joining_access().is_some() => ids,
@@ -120,7 +124,8 @@ fn is_live_task_of(task: &Task, service: &str) -> bool {
     name == service && task.should_run() && !task.is_terminal()
 }
 
-/// As in Docker, a container that joins a network namespace also gets the hostname, hosts file and DNS configuration.
+/// As in Docker, a container that joins a network namespace also gets the hostname, hosts file and
+/// DNS configuration.
 fn join_network(spec: &mut ContainerSpec, other: &ContainerState, pid: i32) {
     spec.network = match &other.plan().network {
         NetworkMode::None => NetworkMode::Namespace(format!("/proc/{pid}/ns/net").into()),
@@ -134,7 +139,8 @@ fn join_network(spec: &mut ContainerSpec, other: &ContainerState, pid: i32) {
     spec.resolv_conf.clone_from(&other.spec().resolv_conf);
 }
 
-/// Returns whether the process runs in another user namespace than the daemon. Returns false if that cannot be determined.
+/// Returns whether the process runs in another user namespace than the daemon. Returns false if
+/// that cannot be determined.
 fn has_user_namespace(pid: i32) -> bool {
     let Ok(other) = std::fs::read_link(format!("/proc/{pid}/ns/user")) else { return false };
     let Ok(own) = std::fs::read_link("/proc/self/ns/user") else { return false };
@@ -143,8 +149,8 @@ fn has_user_namespace(pid: i32) -> bool {
 
 /// Returns the host access that `joined` would gain if `joining` entered its PID namespace.
 ///
-/// Root in the host's user namespace can open `/proc/PID/root` of the joining processes. Operators may run commands in a
-/// task that itself has no host access, so they would gain it too.
+/// Root in the host's user namespace can open `/proc/PID/root` of the joining processes. Operators
+/// may run commands in a task that itself has no host access, so they would gain it too.
 fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Option<String> {
     // Nothing is exposed to a task that a user namespace confines, or that has host access anyway.
     let has_host_access = joined.spec.as_deref().and_then(grant::first_host_access).is_some();

@@ -82,7 +82,8 @@ fn device_limits(device: &BlockDeviceLimits) -> Vec<DeviceLimit> {
         .collect()
 }
 
-/// Removes the limits that this node's kernel does not support, as Docker does, and returns their names.
+/// Removes the limits that this node's kernel does not support, as Docker does, and returns their
+/// names.
 pub(super) fn discard_unsupported(limits: &mut Resources) -> Vec<&'static str> {
     let mut discarded = Vec::new();
 

@@ -1,4 +1,5 @@
-//! Converts a task spec to the engine's container spec. Expands templates and leaves defaults to the engine. Performs no I/O.
+//! Converts a task spec to the engine's container spec. Expands templates and leaves defaults to
+//! the engine. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +27,8 @@ use crate::networks::dns::dns_overrides;
 use crate::tasks::lease;
 use crate::tasks::shutdown_gate::DEPENDS_ON_LABEL;
 
-/// Builds the container spec for `task`. The caller must add the network, the hosts entries and the CDI devices.
+/// Builds the container spec for `task`. The caller must add the network, the hosts entries and the
+/// CDI devices.
 pub fn container_spec(
     task: &Task,
     assignments: &Assignments,
@@ -123,8 +125,8 @@ fn entrypoint(command: &[String]) -> Option<Vec<String>> {
     }
 }
 
-/// Formats the environment variable for an assigned generic resource: `DOCKER_RESOURCE_GPU=UUID1,UUID2`, or the count
-/// for a discrete resource.
+/// Formats the environment variable for an assigned generic resource:
+/// `DOCKER_RESOURCE_GPU=UUID1,UUID2`, or the count for a discrete resource.
 fn generic_resource_env(resource: &GenericResource) -> String {
     let value = if resource.names.is_empty() {
         resource.count.to_string()

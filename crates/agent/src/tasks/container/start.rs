@@ -1,4 +1,5 @@
-//! The steps around the start of a task's container: its lease, its post-start hooks and the wait for readiness.
+//! The steps around the start of a task's container: its lease, its post-start hooks and the wait
+//! for readiness.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -96,8 +97,8 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Returns the ports that the task should listen on: the published and routed ports or, if there are none, the image's
-    /// exposed ports.
+    /// Returns the ports that the task should listen on: the published and routed ports or, if
+    /// there are none, the image's exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
         let published = self.endpoint_ports();
         let tcp_targets: BTreeSet<u16> = published

@@ -1,5 +1,6 @@
-//! Tasks with a static address. The previous task of the service has that address until its replacement is allowed to start,
-//! so a replacement only fetches its images in advance, and creates its sandbox and container when it starts.
+//! Tasks with a static address. The previous task of the service has that address until its
+//! replacement is allowed to start, so a replacement only fetches its images in advance, and
+//! creates its sandbox and container when it starts.
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;

@@ -1,5 +1,5 @@
-//! Selects the user namespace of a task's container from its spec and mounts (ADR 26). The engine detects the remaining
-//! obstacles when it creates the container.
+//! Selects the user namespace of a task's container from its spec and mounts (ADR 26). The engine
+//! detects the remaining obstacles when it creates the container.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
@@ -71,13 +71,15 @@ fn is_mounted(socket: &Path, sources: &[PathBuf]) -> bool {
     sources.iter().any(|source| source == socket || socket.parent() == Some(source.as_path()))
 }
 
-/// Returns whether a socket exists at `path`. The socket table is not sufficient: it also lists paths in other mount
-/// namespaces, and any user can forge an entry with a name that contains a newline.
+/// Returns whether a socket exists at `path`. The socket table is not sufficient: it also lists
+/// paths in other mount namespaces, and any user can forge an entry with a name that contains a
+/// newline.
 fn is_socket(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|meta| meta.file_type().is_socket())
 }
 
-/// Returns the paths of the listening sockets in `table`. Symlinks are not resolved, because any user can choose these paths.
+/// Returns the paths of the listening sockets in `table`. Symlinks are not resolved, because any
+/// user can choose these paths.
 fn listening_sockets(table: &str) -> impl Iterator<Item = PathBuf> {
     table.lines().filter_map(|line| {
         let (columns, path) = line.split_once(" /")?;
@@ -95,8 +97,8 @@ fn listening_sockets(table: &str) -> impl Iterator<Item = PathBuf> {
     })
 }
 
-/// Selects the user namespace for a container that runs as `user`. Fails with the reason if the task requires a private
-/// namespace and cannot use one.
+/// Selects the user namespace for a container that runs as `user`. Fails with the reason if the
+/// task requires a private namespace and cannot use one.
 pub(super) fn select(
     task: &Task,
     user: &str,

@@ -1,4 +1,5 @@
-//! The named volumes of a task: waits for the managed ones, and records those that are created empty.
+//! The named volumes of a task: waits for the managed ones, and records those that are created
+//! empty.
 
 use std::sync::atomic::Ordering;
 
@@ -19,7 +20,8 @@ impl ContainerController {
         self.node.volumes.wait_for(&self.task.volumes, on_wait).await;
     }
 
-    /// Waits until the container can start without sharing a volume with a predecessor that is still stopping.
+    /// Waits until the container can start without sharing a volume with a predecessor that is
+    /// still stopping.
     pub(super) async fn wait_for_volume_handover(&self) {
         let on_wait = |message: String| {
             self.awaiting_volumes.store(false, Ordering::SeqCst);

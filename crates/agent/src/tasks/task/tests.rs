@@ -1,4 +1,5 @@
-//! Tests for status reports, network changes and host shutdowns, using a fake controller that records its calls.
+//! Tests for status reports, network changes and host shutdowns, using a fake controller that
+//! records its calls.
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

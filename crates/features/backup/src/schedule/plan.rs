@@ -1,7 +1,7 @@
 //! Decides which backups and verifications start, as a pure function of the view and the time.
 //!
-//! A due time advances only when its operation starts. An operation that cannot start therefore becomes overdue, and runs
-//! once when it can, however many occurrences were missed.
+//! A due time advances only when its operation starts. An operation that cannot start therefore
+//! becomes overdue, and runs once when it can, however many occurrences were missed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::volume_backup::DeclaredPolicy;
 
 /// Number of operations on a node at which scheduled ones wait.
 pub(super) const MAX_OPERATIONS_PER_NODE: usize = 2;
-/// Delays before the retries of a failed operation. After the last one, only the schedule starts operations.
+/// Delays before the retries of a failed operation. After the last one, only the schedule starts
+/// operations.
 pub(super) const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_secs(60), Duration::from_secs(300), Duration::from_secs(1800)];
 

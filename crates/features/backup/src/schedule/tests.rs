@@ -18,7 +18,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 const NANOSECOND: Duration = Duration::from_nanos(1);
 const START: UnixTime = UnixTime::EPOCH;
 
-/// Returns a cluster with the volumes `names` on node `a`, which are backed up hourly and verified daily.
+/// Returns a cluster with the volumes `names` on node `a`, which are backed up hourly and verified
+/// daily.
 fn world(names: &[&str]) -> World {
     let world = World::new(&["a"]);
     let target = BackupTarget { name: "s3".into(), ..BackupTarget::default() };

@@ -9,7 +9,8 @@ use super::*;
 use crate::BackupReader;
 use crate::restore;
 
-/// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume `locked`.
+/// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume
+/// `locked`.
 struct TwoBackups;
 
 impl BackupReader for TwoBackups {

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Minimum time between the polls that one manager requests for a stack. Each request is a Raft write.
+/// Minimum time between the polls that one manager requests for a stack. Each request is a Raft
+/// write.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Combines the valid requests for each stack. Every request is followed by a poll, so that no push is missed.
+/// Combines the valid requests for each stack. Every request is followed by a poll, so that no push
+/// is missed.
 #[derive(Default)]
 pub struct Coalescer(BTreeMap<String, Instant>);
 

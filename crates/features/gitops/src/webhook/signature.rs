@@ -1,4 +1,5 @@
-//! Authentication of webhook requests, in the formats of GitHub, Gitea, Forgejo and GitLab. All comparisons take constant time.
+//! Authentication of webhook requests, in the formats of GitHub, Gitea, Forgejo and GitLab. All
+//! comparisons take constant time.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};

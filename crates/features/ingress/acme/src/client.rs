@@ -115,7 +115,8 @@ impl Client {
         Ok(Self { account, profile: settings.profile.clone(), directory, transport })
     }
 
-    /// Places an order for `host`. A renewal that names the certificate it `replaces` may be exempt from rate limits.
+    /// Places an order for `host`. A renewal that names the certificate it `replaces` may be exempt
+    /// from rate limits.
     pub async fn place_order(
         &self,
         host: &str,
@@ -167,7 +168,8 @@ impl Client {
         Ok(Order::new(order, self.transport.clone()))
     }
 
-    /// Returns the period in which a certificate should be renewed, or `None` if the server does not suggest any.
+    /// Returns the period in which a certificate should be renewed, or `None` if the server does
+    /// not suggest any.
     pub async fn renewal_window(&self, id: &RenewalId) -> Result<Option<RenewalWindow>, AcmeError> {
         let Some(url) = &self.directory.renewal_info else { return Ok(None) };
         renewal::fetch(&self.transport.client, url, id).await.map(Some)

@@ -1,5 +1,5 @@
-//! TXT records of DNS-01 challenges. Creating an existing record and deleting a missing one both succeed, and other records
-//! with the same name are preserved.
+//! TXT records of DNS-01 challenges. Creating an existing record and deleting a missing one both
+//! succeed, and other records with the same name are preserved.
 
 mod cloudflare;
 mod exchange;

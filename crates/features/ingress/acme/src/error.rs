@@ -69,7 +69,8 @@ impl AcmeError {
         Self { problem, message, retry_after: None, ends_order: !is_transient }
     }
 
-    /// Converts the error of a challenge, where `unauthorized` refers to the response and not to the account.
+    /// Converts the error of a challenge, where `unauthorized` refers to the response and not to
+    /// the account.
     pub(crate) fn from_challenge(document: &Problem) -> Self {
         let error = Self::from_problem(document).ending_order();
         match error.problem {

@@ -1,7 +1,8 @@
-//! ACME client (RFC 8555) with renewal information (RFC 9773), and the DNS providers for DNS-01 challenges.
+//! ACME client (RFC 8555) with renewal information (RFC 9773), and the DNS providers for DNS-01
+//! challenges.
 //!
-//! This crate keeps no state between calls. The caller stores the account and the URL of each order, so that another
-//! process can resume the order.
+//! This crate keeps no state between calls. The caller stores the account and the URL of each
+//! order, so that another process can resume the order.
 #![forbid(unsafe_code)]
 
 mod client;

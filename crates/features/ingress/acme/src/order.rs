@@ -1,5 +1,6 @@
-//! An order for one host. The next step is derived from the state on the server, but no step is performed twice: Let's
-//! Encrypt reports a challenge as pending while it validates it, and rejects a second request.
+//! An order for one host. The next step is derived from the state on the server, but no step is
+//! performed twice: Let's Encrypt reports a challenge as pending while it validates it, and rejects
+//! a second request.
 
 use std::time::Duration;
 
@@ -138,7 +139,8 @@ impl Order {
     pub async fn finalize(&mut self, csr: &[u8]) -> Result<(), AcmeError> {
         match self.inner.finalize_csr(csr).await {
             Ok(()) => {}
-            // An earlier process has finalized the order. A new order would yield a duplicate certificate.
+            // An earlier process has finalized the order. A new order would yield a duplicate
+            // certificate.
             Err(instant_acme::Error::Api(document))
                 if document.r#type.as_deref() == Some(ORDER_NOT_READY) => {}
             Err(error) => return Err(self.transport.error(error)),
@@ -148,7 +150,8 @@ impl Order {
         Ok(())
     }
 
-    /// Returns the cause of an invalid order. The error of a challenge is more specific than that of the order.
+    /// Returns the cause of an invalid order. The error of a challenge is more specific than that
+    /// of the order.
     async fn failure(&mut self) -> AcmeError {
         let order_error = self.inner.state().error.as_ref().map(AcmeError::from_challenge);
         let mut authorizations = self.inner.authorizations();

@@ -1,4 +1,5 @@
-//! ACME Renewal Information (RFC 9773). The library's implementation rejects a response without Retry-After.
+//! ACME Renewal Information (RFC 9773). The library's implementation rejects a response without
+//! Retry-After.
 
 use std::time::Duration;
 

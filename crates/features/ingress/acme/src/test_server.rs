@@ -5,7 +5,8 @@ use std::fmt::Display;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
-/// Starts a server and returns its URL. `respond` maps the head and body of a request to a status, headers and a body.
+/// Starts a server and returns its URL. `respond` maps the head and body of a request to a status,
+/// headers and a body.
 pub async fn start<H: Display + Send + 'static>(
     mut respond: impl FnMut(&str, &str) -> (u16, H, String) + Send + 'static,
 ) -> String {

@@ -1,4 +1,5 @@
-//! Tests of the client against scripted responses, for the behavior of public CAs that Pebble does not have.
+//! Tests of the client against scripted responses, for the behavior of public CAs that Pebble does
+//! not have.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +13,8 @@ const HOST: &str = "example.com";
 const KIND: AcmeChallenge = AcmeChallenge::Http;
 const HEADERS: &str = "Content-Type: application/json\r\nReplay-Nonce: n\r\nRetry-After: 7\r\n";
 
-/// The expected path of a request, and the status and body of its response. `URL` in the body is replaced by the server's.
+/// The expected path of a request, and the status and body of its response. `URL` in the body is
+/// replaced by the server's.
 type Exchange = (&'static str, u16, Value);
 
 /// Returns a client of a server that expects exactly the requests in `script`.

@@ -59,12 +59,14 @@ pub(crate) async fn send(
     response.buffer(MAX_RESPONSE_BYTES).await.map_err(TransportError::Read)
 }
 
-/// Connection of `instant-acme` to one server. It records the status and Retry-After, which the library's errors omit.
+/// Connection of `instant-acme` to one server. It records the status and Retry-After, which the
+/// library's errors omit.
 #[derive(Clone)]
 pub(crate) struct Transport {
     pub client: Client,
     directory_url: String,
-    /// The validated directory. The library would panic on an invalid URL in a directory that it fetched itself.
+    /// The validated directory. The library would panic on an invalid URL in a directory that it
+    /// fetched itself.
     directory: Bytes,
     last: Arc<Mutex<LastResponse>>,
 }

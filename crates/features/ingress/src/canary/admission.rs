@@ -5,7 +5,8 @@ use swarm_api::Service;
 use swarm_control::service::canary::http_ports;
 use swarm_raft_store::Transaction;
 
-/// Rejects a change after which a release could not compare the versions. Routes from labels must be up to date.
+/// Rejects a change after which a release could not compare the versions. Routes from labels must
+/// be up to date.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     for (old, new) in tx.changes::<Service>() {
         if let Some(new) = new {
@@ -22,7 +23,8 @@ fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiErro
 
     let ports = http_ports(service);
     let old_ports = old.map(http_ports).unwrap_or_default();
-    // The routes of a service can disappear with a change of the cluster settings. It must remain possible to scale it.
+    // The routes of a service can disappear with a change of the cluster settings. It must remain
+    // possible to scale it.
     let had_no_route = old.is_some_and(|old| old.canary_config().is_some()) && old_ports.is_empty();
 
     let problem = if ports.is_empty() && !had_no_route {

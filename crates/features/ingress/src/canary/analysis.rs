@@ -1,7 +1,8 @@
 //! Statistical comparison of the new version with the stable one. Pure.
 //!
-//! Both checks compare the rate of bad requests: failed ones, and slow ones. A check passes if the confidence bounds exclude
-//! more than the tolerated increase, fails if they prove more, and otherwise needs more requests.
+//! Both checks compare the rate of bad requests: failed ones, and slow ones. A check passes if the
+//! confidence bounds exclude more than the tolerated increase, fails if they prove more, and
+//! otherwise needs more requests.
 
 use std::time::Duration;
 
@@ -13,14 +14,16 @@ use super::confidence::Rate;
 
 /// Probability that one of the bounds that justify a pass is wrong, over all evaluations of a step.
 const PASS_RISK: f64 = 0.05;
-/// The same for a failure. It is lower because most versions are good, and each one is tested in several steps.
+/// The same for a failure. It is lower because most versions are good, and each one is tested in
+/// several steps.
 const FAIL_RISK: f64 = 0.001;
 /// Quantile of the stable version's latency on which the latency limit is based.
 const LATENCY_QUANTILE: f64 = 0.95;
-/// Tolerated increase in the share of slow requests. Without it, a service for which 5% of the requests are much slower than
-/// the rest could never pass.
+/// Tolerated increase in the share of slow requests. Without it, a service for which 5% of the
+/// requests are much slower than the rest could never pass.
 const SLOW_SHARE_TOLERANCE: f64 = 0.025;
-/// Error rate of the stable version above which its latency is not compared. Failures are often fast, so a fix would look slow.
+/// Error rate of the stable version above which its latency is not compared. Failures are often
+/// fast, so a fix would look slow.
 const BROKEN_ERROR_RATE: f64 = 0.5;
 
 /// Returns the figures for display.
@@ -59,8 +62,8 @@ pub(super) struct Comparison {
 
 /// Compares the versions, given the requests that each node has reported.
 ///
-/// Workers are not trusted, so each check is repeated without each node. A node thus cannot hide a regression that the other
-/// nodes observe, however many requests it reports.
+/// Workers are not trusted, so each check is repeated without each node. A node thus cannot hide a
+/// regression that the other nodes observe, however many requests it reports.
 pub(super) fn compare(config: &CanaryConfig, nodes: &[VersionCounts]) -> Comparison {
     let total = nodes.iter().fold(VersionCounts::default(), |sum, node| VersionCounts {
         stable: sum.stable.saturating_add(&node.stable),
@@ -129,7 +132,8 @@ impl Check {
         }
     }
 
-    /// A stable request is slow if it exceeds the quantile, and a canary request if it also exceeds the tolerated increase.
+    /// A stable request is slow if it exceeds the quantile, and a canary request if it also exceeds
+    /// the tolerated increase.
     fn latency(config: &CanaryConfig, counts: &VersionCounts) -> Check {
         if error_rate(&counts.stable).observed() > BROKEN_ERROR_RATE {
             // No difference of rates exceeds this tolerance, so the check passes.

@@ -1,9 +1,12 @@
-//! Confidence bounds for a rate that remain valid however often they are computed as observations arrive.
+//! Confidence bounds for a rate that remain valid however often they are computed as observations
+//! arrive.
 //!
-//! An ordinary confidence interval is valid for one look at the data. Checked every second, it eventually excludes the true
-//! rate. These bounds form a confidence sequence (Robbins, 1970): for the true rate `p`, the likelihood ratio of a Beta(1/2, 1/2)
-//! mixture against `p` is a martingale, which ever reaches `1 / risk` with a probability of at most `risk`. That ratio is at
-//! least `exp(n * KL(observed, p)) / (2 * sqrt(n))`, so every rate for which this expression reaches `1 / risk` can be excluded.
+//! An ordinary confidence interval is valid for one look at the data. Checked every second, it
+//! eventually excludes the true rate. These bounds form a confidence sequence (Robbins, 1970): for
+//! the true rate `p`, the likelihood ratio of a Beta(1/2, 1/2) mixture against `p` is a martingale,
+//! which ever reaches `1 / risk` with a probability of at most `risk`. That ratio is at least
+//! `exp(n * KL(observed, p)) / (2 * sqrt(n))`, so every rate for which this expression reaches
+//! `1 / risk` can be excluded.
 
 /// Number of bisection steps. The remaining error is below 1e-12.
 const BISECTIONS: u32 = 40;

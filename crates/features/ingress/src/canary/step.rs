@@ -1,4 +1,5 @@
-//! The decision for one step of a canary release, from the comparison of the versions and the elapsed time. Pure.
+//! The decision for one step of a canary release, from the comparison of the versions and the
+//! elapsed time. Pure.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use super::analysis::Comparison;
 /// Progress of a step, as measured by the current leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
-    /// Time since the new version first received the step's full share or, until then, since the step started.
+    /// Time since the new version first received the step's full share or, until then, since the
+    /// step started.
     pub elapsed: Duration,
     /// Whether the new version receives the step's full share.
     pub has_full_share: bool,
@@ -37,8 +39,9 @@ impl Decision {
     }
 }
 
-/// Decides whether a step has ended. Errors end it at once. Latency counts only after the interval, and only if a second
-/// measurement confirms it: a warm-up or a stall delays many requests together, which the confidence bounds take for proof.
+/// Decides whether a step has ended. Errors end it at once. Latency counts only after the interval,
+/// and only if a second measurement confirms it: a warm-up or a stall delays many requests
+/// together, which the confidence bounds take for proof.
 pub(super) fn decide(
     config: &CanaryConfig,
     comparison: &Comparison,

@@ -12,7 +12,8 @@ use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Returns a store with one node and the service `web`, whose version 2 receives the share of the first step.
+/// Returns a store with one node and the service `web`, whose version 2 receives the share of the
+/// first step.
 async fn store(state: UpdateState) -> Store {
     let spec = ServiceSpec {
         routes: vec![HttpRoute::default()],

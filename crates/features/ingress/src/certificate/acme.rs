@@ -1,5 +1,5 @@
-//! The recurring job of each ACME certificate: orders it when it is due, follows the server's renewal information, and deletes
-//! the DNS records of finished orders.
+//! The recurring job of each ACME certificate: orders it when it is due, follows the server's
+//! renewal information, and deletes the DNS records of finished orders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use super::challenge::{Leader, Provider, Settings};
 use super::order::{Attempt, id_of};
 use super::{schedule, source};
 
-/// Default interval between requests for renewal information, and the bounds for the interval that the server requests.
+/// Default interval between requests for renewal information, and the bounds for the interval that
+/// the server requests.
 const RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const MIN_RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -185,7 +186,8 @@ impl AcmeJob<'_> {
         }
     }
 
-    /// Moves the renewal into the window that the server suggests. Returns the delay that it requests until the next check.
+    /// Moves the renewal into the window that the server suggests. Returns the delay that it
+    /// requests until the next check.
     async fn follow_renewal_info(
         &self,
         certificate: &Certificate,

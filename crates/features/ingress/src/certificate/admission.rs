@@ -11,7 +11,8 @@ use swarm_raft_store::{Transaction, View};
 
 use super::source::{AcmeObstacle, SecretError, SecretPair, acme_obstacle};
 
-/// Maximum number of certificates that one transaction may add, because verifying an RSA key takes milliseconds.
+/// Maximum number of certificates that one transaction may add, because verifying an RSA key takes
+/// milliseconds.
 const MAX_LOADED: usize = 100;
 
 /// Reason why a route cannot get its certificate.

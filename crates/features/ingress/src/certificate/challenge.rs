@@ -76,7 +76,8 @@ impl Settings {
 }
 
 impl Leader<'_> {
-    /// Changes a certificate, unless it has been removed. Removes a remaining hook job if no record depends on it.
+    /// Changes a certificate, unless it has been removed. Removes a remaining hook job if no record
+    /// depends on it.
     pub async fn update(
         &self,
         id: &Id<Certificate>,
@@ -107,7 +108,8 @@ impl Leader<'_> {
         write.await
     }
 
-    /// Stores the response to `challenge` in the order, and waits until the ACME server can observe it.
+    /// Stores the response to `challenge` in the order, and waits until the ACME server can observe
+    /// it.
     pub async fn publish(
         &self,
         certificate: &Certificate,

@@ -1,5 +1,5 @@
-//! The DNS provider that runs a copy of a service as a job. The job is removed if it succeeds, and otherwise kept for its logs
-//! until the next attempt.
+//! The DNS provider that runs a copy of a service as a job. The job is removed if it succeeds, and
+//! otherwise kept for its logs until the next attempt.
 
 use std::time::Duration;
 
@@ -104,7 +104,8 @@ fn job_name(certificate_id: &str) -> String {
     format!("acme-dns-{}", id::short(certificate_id))
 }
 
-/// Returns a job with the task template of `template`. It belongs to no stack, so that a deployment does not remove it.
+/// Returns a job with the task template of `template`. It belongs to no stack, so that a deployment
+/// does not remove it.
 fn new_job(template: &Service, id: &str, call: &Call<'_>, now: UnixTime) -> Service {
     let mut task = template.task_spec().cloned().unwrap_or_default();
     task.restart.get_or_insert_default().set_condition(RestartCondition::None);

@@ -23,10 +23,11 @@ use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 use super::source::{self, SecretError, SecretPair};
 use super::{hook, schedule};
 
-/// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
+/// Time for which an ACME certificate is kept without a route, so that a redeployment does not
+/// order it again.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Maximum number of retained certificates. Hosts that never got one are removed first, because an operator can add
-/// any number of them, and then the oldest.
+/// Maximum number of retained certificates. Hosts that never got one are removed first, because an
+/// operator can add any number of them, and then the oldest.
 pub(super) const MAX_UNUSED: usize = 1000;
 /// Maximum number of certificates in one transaction.
 const BATCH_SIZE: usize = 32;
@@ -255,7 +256,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Replaces the current certificate if the secrets have changed. It remains in use if they are invalid.
+    /// Replaces the current certificate if the secrets have changed. It remains in use if they are
+    /// invalid.
     fn load_secret(
         &self,
         certificate: &mut Certificate,
@@ -271,8 +273,9 @@ impl Planner<'_> {
     }
 }
 
-/// Records or clears a problem of the configuration. The failures of orders, which have a retry time, are not cleared,
-/// even if the issuer changes. An operator can make a secret invalid, so that does not end their backoff either.
+/// Records or clears a problem of the configuration. The failures of orders, which have a retry
+/// time, are not cleared, even if the issuer changes. An operator can make a secret invalid, so
+/// that does not end their backoff either.
 fn set_problem(
     certificate: &mut Certificate,
     problem: Option<(CertificateProblem, String)>,
@@ -297,8 +300,9 @@ fn set_problem(
     }
 }
 
-/// Returns whether the cluster's CA must issue the certificate, if only until the selected issuer does. A certificate that
-/// clients trust is replaced early only if the routes select the cluster's CA explicitly.
+/// Returns whether the cluster's CA must issue the certificate, if only until the selected issuer
+/// does. A certificate that clients trust is replaced early only if the routes select the cluster's
+/// CA explicitly.
 fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: UnixTime) -> bool {
     let Some(current) = &certificate.current else { return true };
     let is_selected = certificate.issuer() == CertificateIssuer::Cluster;

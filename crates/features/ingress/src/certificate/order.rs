@@ -1,4 +1,5 @@
-//! Places or resumes the ACME order of one certificate. The order and its challenge are stored before the validation.
+//! Places or resumes the ACME order of one certificate. The order and its challenge are stored
+//! before the validation.
 
 use std::time::Duration;
 
@@ -16,9 +17,11 @@ use super::schedule;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Upper bound for the polling delay that a server requests. Some request a day for an order that completes in seconds.
+/// Upper bound for the polling delay that a server requests. Some request a day for an order that
+/// completes in seconds.
 const MAX_REQUESTED_INTERVAL: Duration = Duration::from_secs(30);
-/// Time that the server has for one step, after which the order yields to others and is resumed later.
+/// Time that the server has for one step, after which the order yields to others and is resumed
+/// later.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An attempt to complete the order of a certificate.
@@ -30,7 +33,8 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Returns the new certificate, or `None` if the settings or the routes changed in the meantime.
+    /// Returns the new certificate, or `None` if the settings or the routes changed in the
+    /// meantime.
     pub async fn run(&self) -> Result<Option<IssuedCertificate>, AcmeError> {
         let Settings { account, account_key, .. } = self.settings;
 
@@ -81,7 +85,8 @@ impl Attempt<'_> {
         Ok((placed, order.key_pem))
     }
 
-    /// Performs the remaining steps. The order requests at most one validation and one finalization.
+    /// Performs the remaining steps. The order requests at most one validation and one
+    /// finalization.
     async fn complete(
         &self,
         mut order: Box<dyn OpenOrder>,

@@ -1,4 +1,5 @@
-//! Decides when a certificate is ordered, retried and renewed, and applies the outcome of an order. Pure.
+//! Decides when a certificate is ordered, retried and renewed, and applies the outcome of an order.
+//! Pure.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use swarm_api::{
 };
 use swarm_throttle::Backoff;
 
-/// Delay before the first retry, which triples with each attempt. Let's Encrypt allows five failed validations per hour.
+/// Delay before the first retry, which triples with each attempt. Let's Encrypt allows five failed
+/// validations per hour.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(90);
 /// The first delay for failures that do not count against a rate limit.
 const MIN_TRANSIENT_DELAY: Duration = Duration::from_secs(5);
@@ -19,7 +21,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(6 * 3600);
 const RATE_LIMIT_DELAY: Duration = Duration::from_secs(3600);
 /// Upper bound for Retry-After. The longest period of a rate limit of Let's Encrypt is one week.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(8 * 24 * 3600);
-/// Minimum time between two orders that succeed, in case the server's certificates are due immediately.
+/// Minimum time between two orders that succeed, in case the server's certificates are due
+/// immediately.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of DNS records per certificate that await deletion.
 const MAX_STALE_RECORDS: usize = 16;
@@ -60,8 +63,9 @@ pub(super) fn with_renewal_time(issued: IssuedCertificate, now: UnixTime) -> Iss
     IssuedCertificate { renew_at, ..issued }
 }
 
-/// Returns the renewal time within the window that the server suggests. It is the same on every leader, and differs between
-/// certificates to spread the load. A time that is already within the window is kept, because a window can move with the clock.
+/// Returns the renewal time within the window that the server suggests. It is the same on every
+/// leader, and differs between certificates to spread the load. A time that is already within the
+/// window is kept, because a window can move with the clock.
 pub(super) fn time_in_window(
     current: &IssuedCertificate,
     window: RenewalWindow,

@@ -16,7 +16,8 @@ use swarm_raft_store::View;
 const PRIVATE_DOMAINS: [&str; 10] =
     ["localhost", "local", "internal", "test", "example", "invalid", "arpa", "lan", "home", "corp"];
 
-/// Returns the hosts that require a certificate, with the setting of their routes. `None` leaves the choice to the managers.
+/// Returns the hosts that require a certificate, with the setting of their routes. `None` leaves
+/// the choice to the managers.
 pub(super) fn requested(view: &View) -> BTreeMap<&str, Option<&RouteCertificate>> {
     let mut hosts = BTreeMap::<&str, Option<&RouteCertificate>>::new();
     for route in view.all::<Service>().flat_map(effective_routes).filter(|route| is_required(route))

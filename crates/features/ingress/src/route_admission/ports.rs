@@ -11,7 +11,8 @@ use super::Locate;
 
 const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
 
-/// Rejects the conflicts that the transaction introduces. The proxy uses its ports only while a route exists.
+/// Rejects the conflicts that the transaction introduces. The proxy uses its ports only while a
+/// route exists.
 pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Result<(), ApiError> {
     let view = tx.view();
     let Some(routed) = view.all::<Service>().find(|service| service.is_routed()) else {

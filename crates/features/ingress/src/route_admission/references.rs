@@ -100,8 +100,9 @@ fn check_users(secret: &Secret) -> Result<(), ApiError> {
     })
 }
 
-/// Rejects new data for a secret of a route if `client` may not change the route's service, or if the route uses it for basic
-/// authentication and it is invalid. Routes refer to secrets by name, so the transaction does not write their services.
+/// Rejects new data for a secret of a route if `client` may not change the route's service, or if
+/// the route uses it for basic authentication and it is invalid. Routes refer to secrets by name,
+/// so the transaction does not write their services.
 pub fn check_changed_secrets(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     for (before, after) in tx.changes::<Secret>() {
         // An update renames or removes the secret that had the name, and another one takes it.

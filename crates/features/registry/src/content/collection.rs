@@ -18,14 +18,16 @@ use swarm_rpc::audit::OUTCOME_DONE;
 
 use super::storage::{Storage, StorageClient};
 
-/// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
+/// Time for deployments that resolved an image before its removal to commit, so that the sweep
+/// restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);
 /// Maximum delay before a failed scheduled collection is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Maximum length of a stored error in bytes.
 const MAX_ERROR_LEN: usize = 500;
 
-/// Applies the retention rules and deletes unreferenced data. A successful collection is recorded in the cluster object.
+/// Applies the retention rules and deletes unreferenced data. A successful collection is recorded
+/// in the cluster object.
 pub(super) async fn run(
     context: &ControlContext,
     client: &dyn StorageClient,

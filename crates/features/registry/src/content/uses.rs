@@ -84,7 +84,8 @@ pub fn references(view: &View) -> impl Iterator<Item = &str> {
     Users::collect(view).0.into_keys()
 }
 
-/// Returns the references to the cluster registry in `view` and among the `pending` images of admissions.
+/// Returns the references to the cluster registry in `view` and among the `pending` images of
+/// admissions.
 pub fn collect(view: &View, pending: &[String]) -> Vec<RegistryImageUse> {
     let Users(mut users_by_image) = Users::collect(view);
     for image in pending {
@@ -103,8 +104,9 @@ pub fn collect(view: &View, pending: &[String]) -> Vec<RegistryImageUse> {
     uses
 }
 
-/// Returns whether `host` may reach the registry at `own`. Any name with its port does, because every node publishes the
-/// port. Its name without a port does if the registry, or a proxy for it, listens on port 443.
+/// Returns whether `host` may reach the registry at `own`. Any name with its port does, because
+/// every node publishes the port. Its name without a port does if the registry, or a proxy for it,
+/// listens on port 443.
 fn is_alias(host: &str, own: &str) -> bool {
     let Some((name, port)) = own.rsplit_once(':') else { return host == own };
     host.eq_ignore_ascii_case(name)

@@ -1,4 +1,5 @@
-//! Pull-through caches. A registry in proxy mode has one upstream registry and rejects pushes, so each has its own service.
+//! Pull-through caches. A registry in proxy mode has one upstream registry and rejects pushes, so
+//! each has its own service.
 
 use swarm_access::error::ApiError;
 use swarm_api::stack::REGISTRY_CACHE_PREFIX;
@@ -10,7 +11,8 @@ use super::{files, hosts, service_spec};
 
 /// Maximum number of caches. The full list is sent to every node.
 const MAX_CACHES: usize = 16;
-/// Maximum length of the part of a service name that identifies the upstream registry. Secret names add a suffix to it.
+/// Maximum length of the part of a service name that identifies the upstream registry. Secret names
+/// add a suffix to it.
 const MAX_SLUG_LEN: usize = 32;
 /// Maximum size in bytes of the CA certificates for an upstream registry.
 const MAX_CA_BYTES: usize = 16 << 10;

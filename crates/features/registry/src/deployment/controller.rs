@@ -15,7 +15,8 @@ use swarm_raft_store::{Change, View};
 use super::hosts;
 use super::instance::Instance;
 
-/// Delay after a change, so that a joining manager causes one restart of the registry, and not one per reported name.
+/// Delay after a change, so that a joining manager causes one restart of the registry, and not one
+/// per reported name.
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Interval of the checks for an expiring certificate and for names that are no longer in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);

@@ -21,8 +21,8 @@ pub const DRAIN_SECS: u64 = 60;
 
 /// The only account.
 const USER: &str = "swarm";
-/// The lowest cost that bcrypt allows. The password is random, so slow hashing adds no security, and the registry
-/// verifies it on every request.
+/// The lowest cost that bcrypt allows. The password is random, so slow hashing adds no security,
+/// and the registry verifies it on every request.
 const BCRYPT_COST: u32 = 4;
 
 /// Returns credentials with a random password for the registry at `host`.
@@ -42,9 +42,11 @@ pub fn htpasswd(auth: &RegistryAuth) -> Result<String, ApiError> {
     Ok(format!("{}:{hash}\n", auth.username))
 }
 
-/// Returns the configuration of a registry, which is a cache if it has an `upstream_url`. The URL must need no quoting.
+/// Returns the configuration of a registry, which is a cache if it has an `upstream_url`. The URL
+/// must need no quoting.
 pub fn config(upstream_url: Option<&str>) -> String {
-    // All replicas must share this secret because the requests of one upload can reach different replicas.
+    // All replicas must share this secret because the requests of one upload can reach different
+    // replicas.
     let secret = id::random_id();
     let proxy = upstream_url.map(|url| format!("proxy: {{remoteurl: \"{url}\"}}\n"));
     let proxy = proxy.unwrap_or_default();

@@ -53,8 +53,8 @@ pub fn manager_names(view: &View) -> BTreeSet<String> {
     names.filter(|name| is_valid_name(name)).map(str::to_owned).collect()
 }
 
-/// Returns the names that the registry must have, starting with the loopback names. The name of a former manager is kept while
-/// it is in use.
+/// Returns the names that the registry must have, starting with the loopback names. The name of a
+/// former manager is kept while it is in use.
 pub fn desired_names(view: &View, cluster: &Cluster, extra_names: &[String]) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     let loopback = LOOPBACK_NAMES.map(str::to_owned).into_iter();
@@ -74,7 +74,8 @@ pub fn desired_names(view: &View, cluster: &Cluster, extra_names: &[String]) -> 
     names
 }
 
-/// Returns whether a trust rule, or the image of a service, task or retained revision, names `host`.
+/// Returns whether a trust rule, or the image of a service, task or retained revision, names
+/// `host`.
 fn is_in_use(view: &View, cluster: &Cluster, host: &str) -> bool {
     let rules = cluster.trust_policy.iter().flat_map(|policy| &policy.rules);
     let mut references = rules.map(|rule| rule.prefix.as_str()).chain(uses::references(view));

@@ -1,4 +1,5 @@
-//! Reconciles the service, secrets and certificate of the cluster registry or of a cache, in one transaction.
+//! Reconciles the service, secrets and certificate of the cluster registry or of a cache, in one
+//! transaction.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ pub struct Instance<'a> {
 }
 
 impl<'a> Instance<'a> {
-    /// Creates the secrets and the service `name`, and stores `cluster`, to which the caller has added the registry or cache.
+    /// Creates the secrets and the service `name`, and stores `cluster`, to which the caller has
+    /// added the registry or cache.
     pub fn create(
         context: &'a ControlContext,
         tx: &mut Transaction,
@@ -242,7 +244,8 @@ impl<'a> Instance<'a> {
     }
 }
 
-/// Removes the service `name` and its secrets, and stores `cluster`, from which the caller has removed the registry or cache.
+/// Removes the service `name` and its secrets, and stores `cluster`, from which the caller has
+/// removed the registry or cache.
 pub fn remove(tx: &mut Transaction, mut cluster: Cluster, name: &str) -> Result<(), ApiError> {
     let view = tx.view().clone();
     let state = cluster.keys.as_mut().and_then(|keys| keys.registries.remove(name));

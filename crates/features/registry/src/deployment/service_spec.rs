@@ -19,7 +19,8 @@ pub fn annotations(name: &str) -> Annotations {
     Annotations { name: name.to_owned(), labels }
 }
 
-/// Returns the initial spec of the service `name`, without the fields that [`set_owned_fields`] sets.
+/// Returns the initial spec of the service `name`, without the fields that [`set_owned_fields`]
+/// sets.
 pub fn build(name: &str, options: &RegistryServiceOptions) -> Result<ServiceSpec, ApiError> {
     validate(options)?;
 
@@ -40,7 +41,8 @@ pub fn build(name: &str, options: &RegistryServiceOptions) -> Result<ServiceSpec
     let task =
         TaskSpec { container: Some(container), placement: Some(placement), ..TaskSpec::default() };
 
-    // Registries can share their storage, so the old task serves requests until its replacement runs.
+    // Registries can share their storage, so the old task serves requests until its replacement
+    // runs.
     let order = UpdateOrder::StartFirst.into();
     Ok(ServiceSpec {
         annotations: Some(annotations(name)),
@@ -68,7 +70,8 @@ fn validate(options: &RegistryServiceOptions) -> Result<(), ApiError> {
     Err(ApiError::Invalid(message))
 }
 
-/// Sets the fields that nodes depend on: the label, the published port and the secrets. Admins may change all others.
+/// Sets the fields that nodes depend on: the label, the published port and the secrets. Admins may
+/// change all others.
 pub fn set_owned_fields(spec: &mut ServiceSpec, port: u32, secret_ids: &BTreeMap<String, String>) {
     spec.annotations.get_or_insert_default().labels.extend(annotations("").labels);
 

@@ -36,7 +36,8 @@ struct Annotations {
 /// A manifest or index.
 #[derive(Debug, Default)]
 pub struct Document {
-    /// Digests of the config, layers and index entries. The entries of a build cache index are layers.
+    /// Digests of the config, layers and index entries. The entries of a build cache index are
+    /// layers.
     pub references: Vec<String>,
     /// Digest of the manifest to which this one is attached.
     pub subject: Option<String>,

@@ -1,5 +1,6 @@
-//! Access to the storage directory. The registry container can write to it, so no operation follows a symbolic link or opens
-//! a special file. Files may disappear at any time, so a missing file is not an error.
+//! Access to the storage directory. The registry container can write to it, so no operation follows
+//! a symbolic link or opens a special file. Files may disappear at any time, so a missing file is
+//! not an error.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};

@@ -99,7 +99,8 @@ pub fn revived<'a>(graph: &Graph<'a>) -> Digests<'a> {
     graph.closure(needed.filter(|digest| graph.state(digest) == Some(State::Hidden)))
 }
 
-/// Returns the content of the visible manifests and tags, and of the images in use, even if they are hidden.
+/// Returns the content of the visible manifests and tags, and of the images in use, even if they
+/// are hidden.
 pub fn needed_content<'a>(graph: &Graph<'a>) -> Digests<'a> {
     let visible = graph.manifests(State::Visible).map(|(digest, _)| digest);
     let tagged = graph.visible_tags().map(|tag| tag.digest.as_str());

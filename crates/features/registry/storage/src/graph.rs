@@ -10,7 +10,8 @@ use crate::inventory::{Manifest, Repository, State, Tag};
 
 /// A repository with unfinished work that is younger than this has a push in progress.
 pub const PUSH_IDLE_TIME: Duration = Duration::from_secs(15 * 60);
-/// Time for which the content of an unfinished push is kept. Separate jobs may push the platforms of one index.
+/// Time for which the content of an unfinished push is kept. Separate jobs may push the platforms
+/// of one index.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 pub type Digests<'a> = BTreeSet<&'a str>;
@@ -141,7 +142,8 @@ impl<'a> Graph<'a> {
         traverse(roots, |digest| self.children(digest).chain(self.attachments(digest)).collect())
     }
 
-    /// Returns the visible manifests that no tag references, and that are not part of another image or attached to it.
+    /// Returns the visible manifests that no tag references, and that are not part of another image
+    /// or attached to it.
     pub fn untagged_images(&self) -> impl Iterator<Item = (&'a str, &'a Manifest)> + use<'a> {
         let mut excluded: Digests<'a> =
             self.visible_tags().map(|tag| tag.digest.as_str()).collect();
@@ -159,7 +161,8 @@ impl<'a> Graph<'a> {
         self.manifests(State::Visible).filter(move |(digest, _)| !excluded.contains(digest))
     }
 
-    /// Returns whether the manifest or tag that should reference something pushed at `time` has not followed yet.
+    /// Returns whether the manifest or tag that should reference something pushed at `time` has not
+    /// followed yet.
     pub fn is_unfinished(&self, digest: &str, time: SystemTime) -> bool {
         let subject = self.repository.manifests.get(digest).and_then(Manifest::subject);
         let has_subject = subject.is_some_and(|subject| self.state(subject).is_some());
@@ -177,7 +180,8 @@ impl<'a> Graph<'a> {
         self.is_unfinished(digest, time) && is_within(time, GRACE_PERIOD, now)
     }
 
-    /// Returns whether a push is in progress. Its client may have skipped any layer or manifest of the repository.
+    /// Returns whether a push is in progress. Its client may have skipped any layer or manifest of
+    /// the repository.
     pub fn is_busy(&self, now: SystemTime) -> bool {
         if self.repository.uploaded_at.is_some_and(|time| is_within(time, PUSH_IDLE_TIME, now)) {
             return true;

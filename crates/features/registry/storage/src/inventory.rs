@@ -79,7 +79,8 @@ impl Manifest {
 }
 
 impl Inventory {
-    /// Reads the entries in the order in which a push writes them, so that a push in progress is seen in one of its stages.
+    /// Reads the entries in the order in which a push writes them, so that a push in progress is
+    /// seen in one of its stages.
     pub fn read(files: &Files) -> Result<Self> {
         let mut reader = Reader { files, entries: 0 };
         let mut inventory = Self { blobs: reader.blobs()?, ..Self::default() };

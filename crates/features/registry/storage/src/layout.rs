@@ -1,7 +1,7 @@
 //! Paths of the filesystem driver of the Distribution registry, versions 2 and 3.
 //!
-//! An entry is removed in two steps. It is first hidden, which renames it so that the registry no longer finds it, and later
-//! deleted or restored.
+//! An entry is removed in two steps. It is first hidden, which renames it so that the registry no
+//! longer finds it, and later deleted or restored.
 
 use crate::error::Result;
 use crate::files::Files;

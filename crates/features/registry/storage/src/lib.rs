@@ -1,7 +1,9 @@
-//! The files of the cluster registry: listing, removal, retention and garbage collection while the registry runs.
+//! The files of the cluster registry: listing, removal, retention and garbage collection while the
+//! registry runs.
 //!
-//! Every operation reads a snapshot of the storage (`inventory`), decides without I/O (`removal`, `garbage`), and then renames
-//! or deletes files. Operations block, and the caller must serialize those that make changes.
+//! Every operation reads a snapshot of the storage (`inventory`), decides without I/O (`removal`,
+//! `garbage`), and then renames or deletes files. Operations block, and the caller must serialize
+//! those that make changes.
 #![forbid(unsafe_code)]
 
 mod document;
@@ -32,7 +34,8 @@ use self::graph::Graph;
 use self::inventory::Inventory;
 use self::removal::Removal;
 
-/// Upper bound on the time between the registry's check that a blob exists and its write of a reference to it.
+/// Upper bound on the time between the registry's check that a blob exists and its write of a
+/// reference to it.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
 
 /// The storage of a registry, and the images that must be kept in it.
@@ -57,7 +60,8 @@ impl Storage {
         Ok(ListRegistryImagesResponse { images, stored_bytes: inventory.total_size() })
     }
 
-    /// Removes a tag or digest. Removes the image and its signatures unless another tag or an index references it.
+    /// Removes a tag or digest. Removes the image and its signatures unless another tag or an index
+    /// references it.
     pub fn remove(&self, image: &RegistryImageName) -> Result<RemoveRegistryImageResponse> {
         let inventory = Inventory::read(&self.files)?;
         let name = &image.repository;
@@ -77,8 +81,8 @@ impl Storage {
         Ok(RemoveRegistryImageResponse { untagged: removal.images, deleted })
     }
 
-    /// Removes expired tags and unreferenced manifests, but not their data. A dry run returns the expected result of this
-    /// call and of [`Self::sweep`].
+    /// Removes expired tags and unreferenced manifests, but not their data. A dry run returns the
+    /// expected result of this call and of [`Self::sweep`].
     pub fn expire(
         &self,
         rules: &[RetentionRule],

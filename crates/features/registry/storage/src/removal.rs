@@ -25,7 +25,8 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Selects the tags that `rule` does not keep, and the manifests that nothing needs without them.
+    /// Selects the tags that `rule` does not keep, and the manifests that nothing needs without
+    /// them.
     pub fn of_expired(graph: &Graph<'_>, rule: Option<&RetentionRule>, now: SystemTime) -> Self {
         let period = rule.and_then(|rule| rule.keep_within.as_ref()).map(to_std);
         let is_recent = |time| period.is_some_and(|period| is_within(time, period, now));
@@ -58,8 +59,8 @@ impl Removal {
         removal
     }
 
-    /// Selects a tag, or all tags of a digest, and the image unless something else references it. Also returns whether the
-    /// image is selected.
+    /// Selects a tag, or all tags of a digest, and the image unless something else references it.
+    /// Also returns whether the image is selected.
     pub fn of_image(graph: &Graph<'_>, image: &RegistryImageName) -> Result<(Self, bool)> {
         let is_by_digest = image.tag.is_empty();
         let tags: Vec<&Tag> = graph
@@ -115,7 +116,8 @@ impl Removal {
         }
     }
 
-    /// Hides the selection. Returns `false` and changes nothing if a part of it has been pushed again in the meantime.
+    /// Hides the selection. Returns `false` and changes nothing if a part of it has been pushed
+    /// again in the meantime.
     pub fn apply(&self, files: &Files, repository: &str) -> Result<bool> {
         // Each entry comes with the path that its link has once it is hidden.
         let tags = self.tags.iter().map(|(name, time)| {
@@ -158,8 +160,8 @@ impl Removal {
     }
 }
 
-/// Returns the tags that match no pattern of `rule`, except those of the images that were pushed last. Signatures of images
-/// in other repositories never expire.
+/// Returns the tags that match no pattern of `rule`, except those of the images that were pushed
+/// last. Signatures of images in other repositories never expire.
 fn surplus_tags<'a>(graph: &Graph<'a>, rule: &RetentionRule) -> Vec<&'a Tag> {
     let patterns: Vec<_> =
         rule.keep_tags.iter().map(|pattern| Glob::parse_text_pattern(pattern)).collect();
@@ -190,7 +192,8 @@ fn surplus_tags<'a>(graph: &Graph<'a>, rule: &RetentionRule) -> Vec<&'a Tag> {
     tags.iter().copied().filter(|tag| !newest.contains(&*tag.digest)).collect()
 }
 
-/// Fails if a user references one of `tags`, or the image would lose its last tag while it is in use.
+/// Fails if a user references one of `tags`, or the image would lose its last tag while it is in
+/// use.
 fn check_unused(
     graph: &Graph<'_>,
     image: &RegistryImageName,

@@ -1,7 +1,8 @@
 //! Deletion of garbage while the registry accepts pushes.
 //!
-//! A push can start to reference a blob after the snapshot in which it was garbage. The garbage is therefore hidden first.
-//! When the requests that may have seen it have finished, a second snapshot determines what is deleted and what is restored.
+//! A push can start to reference a blob after the snapshot in which it was garbage. The garbage is
+//! therefore hidden first. When the requests that may have seen it have finished, a second snapshot
+//! determines what is deleted and what is restored.
 
 use std::collections::HashSet;
 use std::time::SystemTime;
@@ -27,7 +28,8 @@ const SKELETON: [&str; 7] = [
     layout::UPLOADS,
 ];
 
-/// Deletes the garbage. `wait` returns when the requests that the registry is processing have finished.
+/// Deletes the garbage. `wait` returns when the requests that the registry is processing have
+/// finished.
 pub fn run(
     files: &Files,
     uses: &[RegistryImageUse],
@@ -70,7 +72,8 @@ pub fn run(
     Ok(SweepResponse { garbage: Some(garbage.report(&after)), restored })
 }
 
-/// Restores the hidden blobs and layer links that are not garbage, including those of an interrupted sweep.
+/// Restores the hidden blobs and layer links that are not garbage, including those of an
+/// interrupted sweep.
 fn restore_data(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> Result<()> {
     for (digest, blob) in &inventory.blobs {
         if blob.is_hidden && !garbage.blobs.contains(digest.as_str()) {
@@ -88,8 +91,8 @@ fn restore_data(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> 
     Ok(())
 }
 
-/// Restores the hidden manifests that are needed, with their signatures, and the tags of the images in use. Returns the
-/// restored images.
+/// Restores the hidden manifests that are needed, with their signatures, and the tags of the images
+/// in use. Returns the restored images.
 fn restore_needed(
     files: &Files,
     inventory: &Inventory,
@@ -141,7 +144,8 @@ fn is_in_use(graph: &Graph<'_>, tag: &Tag) -> bool {
     })
 }
 
-/// Deletes the links of the garbage, and the hidden tags. Manifests come last, because they identify their layers.
+/// Deletes the links of the garbage, and the hidden tags. Manifests come last, because they
+/// identify their layers.
 fn delete_links(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> Result<()> {
     for (repository, digest) in &garbage.layers {
         Entry::layer(repository, digest).delete(files)?;

@@ -6,7 +6,8 @@ use swarm_engine::{
     ContainerSpec, LogLimits, Mount, MountKind, NetworkMode, Owner, Propagation, Resources,
 };
 
-/// User and group of the scanners. It is not `nobody`, so that unrelated host processes cannot trace them.
+/// User and group of the scanners. It is not `nobody`, so that unrelated host processes cannot
+/// trace them.
 pub const USER_ID: u32 = 65_532;
 /// Prefix of the container names. The slash prevents conflicts with the names of other containers.
 pub const NAME_PREFIX: &str = "scanner/";
@@ -62,7 +63,8 @@ impl Command {
     }
 }
 
-/// Returns the spec of a container that has no privileges and no network, and can write only to `work_dir`.
+/// Returns the spec of a container that has no privileges and no network, and can write only to
+/// `work_dir`.
 pub fn spec(entrypoint: Vec<String>, command: Command, work_dir: PathBuf) -> ContainerSpec {
     let inputs =
         command.inputs.into_iter().map(|(source, target)| bind_mount(source, &target, true));

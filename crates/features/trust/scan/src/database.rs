@@ -34,7 +34,8 @@ struct Status {
 }
 
 impl Scanners {
-    /// Unpacks an archive or an SQLite file, and returns its description. Fails if Grype does not accept it.
+    /// Unpacks an archive or an SQLite file, and returns its description. Fails if Grype does not
+    /// accept it.
     pub async fn install_database(
         &self,
         grype: &ScannerTool,
@@ -58,7 +59,8 @@ impl Scanners {
         })
     }
 
-    /// Gives `command` read access to a database, which is unpacked on first use. The caller must hold `database_users`.
+    /// Gives `command` read access to a database, which is unpacked on first use. The caller must
+    /// hold `database_users`.
     pub(crate) async fn with_database(
         &self,
         command: Command,
@@ -94,7 +96,8 @@ impl Scanners {
         self.run(GRYPE, grype, command.with_env(CACHE_DIR_VARIABLE, WORK_DIR), &dir).await?;
 
         fs::DirBuilder::new().recursive(true).mode(0o700).create(self.databases_dir()).await?;
-        // The work directory itself is kept, because Grype could have replaced any path inside it with a link.
+        // The work directory itself is kept, because Grype could have replaced any path inside it
+        // with a link.
         spawn_blocking(move || {
             nix::unistd::syncfs(std::fs::File::open(dir.work_dir())?)?;
             swarm_disk::rename(&dir.work_dir(), &target)
@@ -103,7 +106,8 @@ impl Scanners {
         Ok(())
     }
 
-    /// Deletes all unpacked databases but that of `config`. Does nothing while a database is in use.
+    /// Deletes all unpacked databases but that of `config`. Does nothing while a database is in
+    /// use.
     pub(crate) async fn remove_unused_databases(&self, config: &ScannerConfig) -> Result<()> {
         let file = config.database.as_ref().and_then(|database| database.file.as_ref());
         let current = config.grype.as_ref().zip(file).and_then(|(g, file)| dir_name(g, file));
@@ -134,7 +138,8 @@ pub fn parse_time(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok()?.as_nanosecond().try_into().ok()
 }
 
-/// Rejects a build time in the future. Such a database would not become outdated, and no update would replace it.
+/// Rejects a build time in the future. Such a database would not become outdated, and no update
+/// would replace it.
 pub fn check_build_time(built_at: i64, now: SystemTime) -> Result<()> {
     if built_at > time::unix_nanos(now + MAX_CLOCK_SKEW) {
         return Err(ScanError::FutureDatabase);

@@ -28,7 +28,8 @@ struct Listing {
 }
 
 impl FileStore {
-    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
+    /// Stores the latest database archive at `url`. Returns `None` if it is not newer than
+    /// `current`.
     pub async fn download_database(
         &self,
         url: &str,
@@ -80,7 +81,8 @@ fn listing_url(url: &str) -> Option<Url> {
     format!("{}/v{SCHEMA}/latest.json", url.trim_end_matches('/')).parse().ok()
 }
 
-/// Resolves the path in a listing. It contains colons, which must not be parsed as the end of a scheme.
+/// Resolves the path in a listing. It contains colons, which must not be parsed as the end of a
+/// scheme.
 fn archive_url(listing_url: &Url, path: &str) -> Option<Url> {
     listing_url.join(&format!("./{}", path.trim_start_matches('/'))).ok()
 }

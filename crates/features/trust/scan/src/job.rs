@@ -37,7 +37,8 @@ pub struct Output {
 }
 
 impl Scanners {
-    /// Runs the scanner `name` in `dir`. Its container no longer exists when this returns, and is killed if this is dropped.
+    /// Runs the scanner `name` in `dir`. Its container no longer exists when this returns, and is
+    /// killed if this is dropped.
     pub(crate) async fn run(
         &self,
         name: &'static str,

@@ -1,7 +1,8 @@
-//! Runs Syft and Grype in confined containers, and stores their programs and the vulnerability database.
+//! Runs Syft and Grype in confined containers, and stores their programs and the vulnerability
+//! database.
 //!
-//! The scanners parse hostile images and may be compromised themselves, so their output is untrusted. A node without
-//! scanners has no files, containers or tasks of this crate.
+//! The scanners parse hostile images and may be compromised themselves, so their output is
+//! untrusted. A node without scanners has no files, containers or tasks of this crate.
 #![forbid(unsafe_code)]
 
 mod container;
@@ -51,7 +52,8 @@ struct Inner {
 }
 
 impl Scanners {
-    /// Creates the scanners with their state in `dir`, an absolute path. The directory is created on first use.
+    /// Creates the scanners with their state in `dir`, an absolute path. The directory is created
+    /// on first use.
     pub fn new(engine: Engine, dir: PathBuf) -> Self {
         Self(Arc::new(Inner {
             engine,
@@ -70,7 +72,8 @@ impl Scanners {
         &self.0.files
     }
 
-    /// Deletes the files and databases that `config` does not refer to, and what an earlier daemon left behind.
+    /// Deletes the files and databases that `config` does not refer to, and what an earlier daemon
+    /// left behind.
     pub async fn remove_unused(&self, config: &ScannerConfig) -> Result<()> {
         self.recover().await?;
         self.remove_unused_databases(config).await?;

@@ -1,4 +1,5 @@
-//! Converts Grype's JSON report. Its text comes from the image and the database, so it is escaped and truncated.
+//! Converts Grype's JSON report. Its text comes from the image and the database, so it is escaped
+//! and truncated.
 
 use std::cmp::Reverse;
 
@@ -70,7 +71,8 @@ pub fn count_packages(sbom: &[u8]) -> serde_json::Result<u32> {
     Ok(count.try_into().unwrap_or(u32::MAX))
 }
 
-/// Converts Grype's report and log for an SBOM with `package_count` packages. The database is left unset.
+/// Converts Grype's report and log for an SBOM with `package_count` packages. The database is left
+/// unset.
 pub fn parse(json: &[u8], log: &[String], package_count: u32) -> serde_json::Result<ScanReport> {
     let matches = serde_json::from_slice::<Document>(json)?.matches;
     let mut findings: Vec<_> = matches.into_iter().map(to_finding).collect();

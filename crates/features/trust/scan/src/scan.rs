@@ -23,7 +23,8 @@ const INPUT: &str = "/input";
 const OUTPUT_FILE: &str = "output.json";
 
 impl Scanners {
-    /// Produces `output` for an archive in the format of `docker save`. `image` names the image in an SBOM.
+    /// Produces `output` for an archive in the format of `docker save`. `image` names the image in
+    /// an SBOM.
     pub async fn scan_archive(
         &self,
         config: &ScannerConfig,

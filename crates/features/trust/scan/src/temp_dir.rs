@@ -30,7 +30,8 @@ impl TempDir {
         self.0.join("work")
     }
 
-    /// Reads a regular file that the scanner wrote. Symbolic links are not followed. Performs blocking I/O.
+    /// Reads a regular file that the scanner wrote. Symbolic links are not followed. Performs
+    /// blocking I/O.
     pub fn read_output(&self, name: &str, limit: u64) -> Result<Vec<u8>> {
         let mut options = fs::File::options();
         options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);

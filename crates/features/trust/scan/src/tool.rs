@@ -1,4 +1,5 @@
-//! The root filesystem of a scanner, which is an image or a single program, and the check of its version.
+//! The root filesystem of a scanner, which is an image or a single program, and the check of its
+//! version.
 
 use std::path::PathBuf;
 
@@ -15,7 +16,8 @@ use crate::database::SCHEMA;
 use crate::error::{Result, ScanError, ToolError};
 use crate::report::clean_text;
 
-/// Host directories with the dynamic loader and the shared libraries, which a program without an image may need.
+/// Host directories with the dynamic loader and the shared libraries, which a program without an
+/// image may need.
 const LIBRARY_DIRS: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
 
 /// A scanner that is ready to run.
@@ -39,7 +41,8 @@ struct VersionInfo {
 }
 
 impl Scanners {
-    /// Runs the scanner `name` and returns its version. Fails if `tool` is another program or is not supported.
+    /// Runs the scanner `name` and returns its version. Fails if `tool` is another program or is
+    /// not supported.
     pub async fn tool_version(&self, name: &'static str, tool: &ScannerTool) -> Result<String> {
         let command = Command::new(&["version", "-o", "json"]);
         let dir = self.temp_dir().await?;

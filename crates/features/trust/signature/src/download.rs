@@ -1,4 +1,5 @@
-//! Downloads the signatures of an image. Anyone who can push to a repository can add signatures, so every step is bounded.
+//! Downloads the signatures of an image. Anyone who can push to a repository can add signatures, so
+//! every step is bounded.
 
 use std::collections::HashMap;
 
@@ -8,9 +9,11 @@ use swarm_image::{Descriptor, ImageError, Repository, signature_tag};
 
 use crate::format::{SignatureLayer, bundle, is_signature_type, simple_signing};
 
-/// Maximum number of signatures that are read from the signature tag, and from referrers. The newest are read.
+/// Maximum number of signatures that are read from the signature tag, and from referrers. The
+/// newest are read.
 pub(crate) const MAX_SIGNATURES: usize = 100;
-/// Maximum size in bytes of a signature, and of its annotations. A keyless signature has about 10 KiB.
+/// Maximum size in bytes of a signature, and of its annotations. A keyless signature has about 10
+/// KiB.
 const MAX_SIGNATURE_SIZE: usize = 128 << 10;
 /// Maximum total size in bytes of the signatures in one location.
 const MAX_TOTAL_SIZE: usize = 2 << 20;
@@ -97,8 +100,8 @@ impl Download {
         Ok(())
     }
 
-    /// Records an error that may concern only one artifact, so that it does not hide the valid signatures. Fails if the
-    /// registry is unavailable or denies access.
+    /// Records an error that may concern only one artifact, so that it does not hide the valid
+    /// signatures. Fails if the registry is unavailable or denies access.
     fn tolerate<T>(&mut self, result: Result<T, ImageError>) -> Result<Option<T>, ImageError> {
         match result {
             Err(
@@ -146,7 +149,8 @@ impl Download {
     }
 }
 
-/// Returns whether the manifest of a referrer must be read. cosign 3 lists its bundles with the empty media type.
+/// Returns whether the manifest of a referrer must be read. cosign 3 lists its bundles with the
+/// empty media type.
 fn may_be_signature(referrer: &Descriptor) -> bool {
     let kind = referrer.artifact_type.as_deref().unwrap_or_default();
     let is_candidate =

@@ -29,8 +29,9 @@ pub enum Key {
 }
 
 impl Key {
-    /// Parses a public or private key. `password` is used only if the key [`is_encrypted`]. Decryption takes up to a
-    /// second of CPU time and 128 MiB of memory, so it must not run on the async runtime.
+    /// Parses a public or private key. `password` is used only if the key [`is_encrypted`].
+    /// Decryption takes up to a second of CPU time and 128 MiB of memory, so it must not run on the
+    /// async runtime.
     pub fn from_pem(text: &str, password: &[u8]) -> Result<Self, KeyError> {
         let block = first_key(text)?;
         let label = block.tag().to_owned();
@@ -56,12 +57,14 @@ impl Key {
     }
 }
 
-/// Returns whether `text` is a private key in cosign's format, which requires a password. The password may be empty.
+/// Returns whether `text` is a private key in cosign's format, which requires a password. The
+/// password may be empty.
 pub fn is_encrypted(text: &str) -> bool {
     first_key(text).is_ok_and(|block| ENCRYPTED_LABELS.contains(&block.tag()))
 }
 
-/// Returns the first PEM block, except for the curve parameters that `openssl ecparam` writes before a key.
+/// Returns the first PEM block, except for the curve parameters that `openssl ecparam` writes
+/// before a key.
 fn first_key(text: &str) -> Result<Pem, KeyError> {
     if text.len() > MAX_KEY_SIZE {
         return Err(KeyError::TooLarge);

@@ -31,7 +31,8 @@ impl Authorities {
 
         let verifier = Verifier::new(&root).map_err(|error| invalid(error.to_string()))?;
 
-        // A private instance may run without logs. The signing time must then come from a timestamp authority.
+        // A private instance may run without logs. The signing time must then come from a timestamp
+        // authority.
         let mut policy = VerificationPolicy::any_identity();
         if root.tlogs.is_empty() {
             policy = policy.skip_tlog_unsafe();
@@ -42,7 +43,8 @@ impl Authorities {
         Ok(Self { verifier, policy })
     }
 
-    /// Returns the owner of the certificate if the bundle is a valid signature of `message`, which names `digest`.
+    /// Returns the owner of the certificate if the bundle is a valid signature of `message`, which
+    /// names `digest`.
     pub(crate) fn verify(
         &self,
         bundle: &Bundle,

@@ -30,7 +30,8 @@ pub struct ImageSignature {
     pub bundle_signature: Vec<u8>,
 }
 
-/// Holder of a private key. It receives the subject instead of a message, so it can decide what it signs.
+/// Holder of a private key. It receives the subject instead of a message, so it can decide what it
+/// signs.
 pub trait Signer: Sync {
     /// Returns the signatures of `subject`.
     fn sign_image(&self, subject: &Subject) -> impl Future<Output = Result<ImageSignature>> + Send;
@@ -60,8 +61,8 @@ impl Signer for ImageSignature {
     }
 }
 
-/// Signs the manifest or index that `reference` resolves to in its registry. Keeps existing signatures, and adds none that
-/// the key has already created.
+/// Signs the manifest or index that `reference` resolves to in its registry. Keeps existing
+/// signatures, and adds none that the key has already created.
 pub async fn sign(
     images: &ImageStore,
     reference: &ImageRef,
@@ -118,7 +119,8 @@ impl<'a> Upload<'a> {
         Ok(self.repository.update_tag(&tag, |current| self.append_payload(current)).await?)
     }
 
-    /// Uploads the blobs of the extended signature manifest and returns it, or `None` if it has the signature.
+    /// Uploads the blobs of the extended signature manifest and returns it, or `None` if it has the
+    /// signature.
     async fn append_payload(
         &self,
         current: Option<RemoteManifest>,

@@ -68,7 +68,8 @@ impl Verifier {
         Err(rejection)
     }
 
-    /// Returns whether a signed name, which may include a tag or digest, refers to the repository of `subject`.
+    /// Returns whether a signed name, which may include a tag or digest, refers to the repository
+    /// of `subject`.
     fn is_repository_of(&self, name: &str, subject: &Subject) -> bool {
         ImageRef::parse(name).is_ok_and(|name| {
             name.repository == subject.repository

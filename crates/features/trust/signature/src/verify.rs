@@ -34,8 +34,9 @@ pub async fn verify(
     })
 }
 
-/// Resolves `reference` in its registry, and returns the keys of `policy` and the identities that signed that digest for
-/// that repository. Never consults local images. Fails if the tag does not exist or the registry is unavailable.
+/// Resolves `reference` in its registry, and returns the keys of `policy` and the identities that
+/// signed that digest for that repository. Never consults local images. Fails if the tag does not
+/// exist or the registry is unavailable.
 pub async fn try_verify(
     images: &ImageStore,
     reference: &ImageRef,
@@ -55,7 +56,8 @@ pub async fn try_verify(
     Ok(evidence.await.map_err(ImageError::from)?)
 }
 
-/// Downloads the signatures from the registry. Mirrors are only a fallback, because they may lack recent signatures.
+/// Downloads the signatures from the registry. Mirrors are only a fallback, because they may lack
+/// recent signatures.
 async fn download(
     images: &ImageStore,
     reference: &ImageRef,
@@ -81,7 +83,8 @@ async fn download_from(
     let download = async {
         let digest = repository.digest().await?;
         let download = Download::all(repository, &digest).await?;
-        // A digest in the evidence means that the repository has the image, and no response has shown that yet.
+        // A digest in the evidence means that the repository has the image, and no response has
+        // shown that yet.
         if download.layers.is_empty() && reference.digest.is_some() {
             repository.image_manifest().await?;
         }

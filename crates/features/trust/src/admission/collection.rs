@@ -1,7 +1,8 @@
 //! The task that collects evidence for one request.
 //!
-//! A scan can take longer than a client waits for a response. The request then fails with a retryable error, and the task
-//! continues. The client's next attempt has the same request ID and resumes it. No other request uses its results.
+//! A scan can take longer than a client waits for a response. The request then fails with a
+//! retryable error, and the task continues. The client's next attempt has the same request ID and
+//! resumes it. No other request uses its results.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -20,7 +21,8 @@ use super::{Admission, unresolved};
 
 /// Maximum number of images that one request verifies concurrently.
 const CONCURRENCY: usize = 8;
-/// Maximum number of collections that wait for a retry. Further requests wait for their collection instead.
+/// Maximum number of collections that wait for a retry. Further requests wait for their collection
+/// instead.
 const MAX_SUSPENDED: usize = 64;
 /// Time after which a collection whose client has not retried is discarded.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);

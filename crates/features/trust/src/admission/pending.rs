@@ -1,4 +1,5 @@
-//! Images that are being admitted. No service references them yet, but the registry must keep them for the duration of a scan.
+//! Images that are being admitted. No service references them yet, but the registry must keep them
+//! for the duration of a scan.
 
 use std::sync::{Arc, Weak};
 

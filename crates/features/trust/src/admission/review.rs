@@ -28,7 +28,8 @@ use super::{Admission, unresolved};
 
 /// Time after which a request asks its client to retry. Less than the timeout of one attempt.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);
-/// Maximum number of collections per attempt. More than one is needed only after a concurrent change.
+/// Maximum number of collections per attempt. More than one is needed only after a concurrent
+/// change.
 const MAX_COLLECTIONS: usize = 3;
 
 /// Admission state of one request.
@@ -56,8 +57,9 @@ impl Review {
         Self { admission: admission.clone(), key, state: Mutex::default() }
     }
 
-    /// Runs `body` as a transaction, which is committed only if [`Self::admit`] had all the evidence that it needs. The
-    /// registry is thus contacted only for requests that pass all other checks.
+    /// Runs `body` as a transaction, which is committed only if [`Self::admit`] had all the
+    /// evidence that it needs. The registry is thus contacted only for requests that pass all other
+    /// checks.
     async fn commit(
         &self,
         store: &Store,
@@ -117,7 +119,8 @@ impl Review {
         if state.missing.is_empty() { Ok(()) } else { Err(ApiError::Verifying) }
     }
 
-    /// Gives `service` the evidence that the rule of `image` requires. Returns false if it must be collected first.
+    /// Gives `service` the evidence that the rule of `image` requires. Returns false if it must be
+    /// collected first.
     fn update_evidence(
         &self,
         evaluator: &Evaluator<'_>,

@@ -1,5 +1,5 @@
-//! Evidence about local images, kept on disk so that containers start while the registry is down. The entries are facts
-//! that do not depend on the policy. The file is read on first use.
+//! Evidence about local images, kept on disk so that containers start while the registry is down.
+//! The entries are facts that do not depend on the policy. The file is read on first use.
 
 use std::path::PathBuf;
 

@@ -1,8 +1,9 @@
 //! Selects the rules that apply to a local image.
 //!
-//! Anyone who can run a container can also name an image. The requested name must satisfy its rule, but that is final only
-//! if the image was pulled from that repository, is signed for it, or exists in it. Otherwise the image is also subject to
-//! the rules of the repositories that it came from. An image without any name is subject to the rule for all images.
+//! Anyone who can run a container can also name an image. The requested name must satisfy its rule,
+//! but that is final only if the image was pulled from that repository, is signed for it, or exists
+//! in it. Otherwise the image is also subject to the rules of the repositories that it came from.
+//! An image without any name is subject to the rule for all images.
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +14,8 @@ use swarm_api::{ImageEvidence, TrustRule};
 use swarm_image::{AdmissionOptions, Candidate};
 use swarm_reference::ImageRef;
 
-/// Maximum number of repositories that are considered for an image. Each one may require requests to its registry.
+/// Maximum number of repositories that are considered for an image. Each one may require requests
+/// to its registry.
 const MAX_REPOSITORIES: usize = 8;
 const UNKNOWN_ORIGIN: &str = "the image has no name that another rule allows";
 
@@ -37,7 +39,8 @@ struct Claim<'a> {
     warning: Option<Violation>,
 }
 
-/// Returns the violation by `candidate`, if any. An enforced violation takes precedence over a warning.
+/// Returns the violation by `candidate`, if any. An enforced violation takes precedence over a
+/// warning.
 pub(super) async fn decide(
     evaluator: Evaluator<'_>,
     candidate: &Candidate,
@@ -113,7 +116,8 @@ pub(super) fn is_same_repository(a: &ImageRef, b: &ImageRef) -> bool {
     a.registry == b.registry && a.repository == b.repository
 }
 
-/// Returns whether the image, which `rule` does not reject, is known to come from the repository of `name`.
+/// Returns whether the image, which `rule` does not reject, is known to come from the repository of
+/// `name`.
 fn is_source(candidate: &Candidate, name: &ImageRef, rule: Option<&TrustRule>) -> bool {
     rule.is_some_and(|rule| rule.is_enforced() && rule.requires_signature())
         || candidate.pulled_from.iter().any(|source| is_same_repository(source, name))

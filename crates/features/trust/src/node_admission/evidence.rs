@@ -1,6 +1,7 @@
 //! Collects evidence about a local image from the cache, its registry and the managers.
 //!
-//! A signature counts only for a digest that covers the local content: its manifest, or an index that lists it.
+//! A signature counts only for a digest that covers the local content: its manifest, or an index
+//! that lists it.
 
 use std::time::{Duration, SystemTime};
 
@@ -223,7 +224,8 @@ impl Collector<'_> {
         first_found.ok_or(last_absence)
     }
 
-    /// Returns the references that may cover the content, most likely first. The name finds an index that is not stored.
+    /// Returns the references that may cover the content, most likely first. The name finds an
+    /// index that is not stored.
     fn references(&self, name: &ImageRef) -> Vec<ImageRef> {
         let Candidate { manifests, indexes, names, .. } = self.candidate;
         let named_digests: Vec<&String> = names
@@ -270,7 +272,8 @@ impl Collector<'_> {
             .map_err(LookupError::Signature)
     }
 
-    /// Describes a denied lookup. If a pull has verified the image, its result is the cause of the violation.
+    /// Describes a denied lookup. If a pull has verified the image, its result is the cause of the
+    /// violation.
     async fn unauthorized(&self, name: &ImageRef, registry: String) -> LookupError {
         let is_verified = self.cached(name).await.is_some_and(|e| e.verified_at.is_some());
         if is_verified && self.options.auth.is_none() {
@@ -302,7 +305,8 @@ impl Collector<'_> {
         Ok(evidence)
     }
 
-    /// Replaces the scan result with the managers' current one. The previous result applies while they are unreachable.
+    /// Replaces the scan result with the managers' current one. The previous result applies while
+    /// they are unreachable.
     async fn update_scan(&self, name: &ImageRef, evidence: &mut ImageEvidence) {
         evidence.problems.clear();
         let Some(channel) = self.managers.clone() else {

@@ -32,7 +32,8 @@ impl std::fmt::Debug for PolicyStore {
 }
 
 impl PolicyStore {
-    /// Loads the stored policy. If it is unreadable, all images are rejected until a manager sends the policy.
+    /// Loads the stored policy. If it is unreadable, all images are rejected until a manager sends
+    /// the policy.
     pub(super) async fn open(
         location: PolicyLocation,
         session: watch::Receiver<SessionState>,
@@ -59,7 +60,8 @@ impl PolicyStore {
         if last.is_some() && (self.location.has_membership)() { last.clone() } else { None }
     }
 
-    /// Stores each policy that a session delivers. A failed write is repeated with the next change of the session.
+    /// Stores each policy that a session delivers. A failed write is repeated with the next change
+    /// of the session.
     pub(super) async fn persist_changes(self: Arc<Self>) {
         let mut session = self.session.clone();
         // `None` if the content of the file is unknown.

@@ -1,4 +1,5 @@
-//! Evidence about single images: for `trust policy test`, and for workers, which cannot read the cluster registry.
+//! Evidence about single images: for `trust policy test`, and for workers, which cannot read the
+//! cluster registry.
 
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ impl node_trust_server::NodeTrust for TrustService {
     }
 }
 
-/// Verifies an image for a node. A worker must not direct the manager to other hosts, or learn the digests of tags.
+/// Verifies an image for a node. A worker must not direct the manager to other hosts, or learn the
+/// digests of tags.
 async fn for_node(
     context: &ControlContext,
     admission: &Admission,

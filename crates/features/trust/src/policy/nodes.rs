@@ -1,4 +1,5 @@
-//! Calls to the nodes, which enforce the trust policy for standalone containers, builds and plugins.
+//! Calls to the nodes, which enforce the trust policy for standalone containers, builds and
+//! plugins.
 
 use std::time::Duration;
 
@@ -36,8 +37,8 @@ enum CallError {
     Timeout(Duration),
 }
 
-/// Waits until the nodes have received the stored policy, so that a command that follows the change is subject to it.
-/// Returns a warning for each node that has not.
+/// Waits until the nodes have received the stored policy, so that a command that follows the change
+/// is subject to it. Returns a warning for each node that has not.
 pub async fn await_policy(context: &ControlContext) -> Vec<String> {
     let version = context.store.view().cluster().map_or(0, Cluster::trust_policy_version);
     let call = |mut peer: PeerClient<Channel>| async move {
@@ -83,7 +84,8 @@ pub async fn container_violations(context: &ControlContext) -> GetTrustStatusRes
     status
 }
 
-/// Calls every node, and returns the results with the hostnames. A manager without credentials has no nodes to call.
+/// Calls every node, and returns the results with the hostnames. A manager without credentials has
+/// no nodes to call.
 async fn call_nodes<T, F, Fut>(
     context: &ControlContext,
     timeout: Duration,

@@ -58,8 +58,8 @@ pub async fn get(
     Ok(status)
 }
 
-/// Verifies the pinned images that may have been deployed before their rule was added, or signed after their deployment.
-/// Images that cannot be verified in time are omitted.
+/// Verifies the pinned images that may have been deployed before their rule was added, or signed
+/// after their deployment. Images that cannot be verified in time are omitted.
 async fn verify(
     admission: &Admission,
     evaluator: Evaluator<'_>,

@@ -19,7 +19,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::scanner::{ClusterScanner, stored_config};
 
-/// Maximum number of scans in progress for the clients of managers, and separately for those of workers.
+/// Maximum number of scans in progress for the clients of managers, and separately for those of
+/// workers.
 const MAX_PENDING_SCANS: usize = 16;
 
 /// Serves [`ScannerControl`].
@@ -135,7 +136,8 @@ impl ScannerControl for ScannerService {
             _ => &self.worker_scans,
         };
 
-        // The request does not wait, because its unread data would stall the other streams of its connection.
+        // The request does not wait, because its unread data would stall the other streams of its
+        // connection.
         let _pending = scans.try_acquire().map_err(|_| {
             ApiError::RateLimited(format!("{MAX_PENDING_SCANS} scans are in progress: retry later"))
         })?;

@@ -63,7 +63,8 @@ impl ClusterScanner {
     }
 
     async fn download(&self, config: &ScannerConfig) -> Download {
-        // The archive is missing after a restore, or if the previous leader failed before it was copied.
+        // The archive is missing after a restore, or if the previous leader failed before it was
+        // copied.
         let stored = self.host.list_files().await?;
         let current = config
             .database
@@ -78,7 +79,8 @@ impl ClusterScanner {
     }
 }
 
-/// Stores the outcome of an update. A download never replaces a newer database, which may have been imported concurrently.
+/// Stores the outcome of an update. A download never replaces a newer database, which may have been
+/// imported concurrently.
 fn record(config: &mut ScannerConfig, download: &Download, now: UnixTime) {
     config.update_checked_at = Some(now.into());
     config.update_error = match download {

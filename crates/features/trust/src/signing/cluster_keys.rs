@@ -1,4 +1,5 @@
-//! Access to the cluster's keys. A manager reads them from its own replica, so no RPC carries a private key.
+//! Access to the cluster's keys. A manager reads them from its own replica, so no RPC carries a
+//! private key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use tonic::{Request, Status};
 
 use super::ManagerSource;
 
-/// Timeout for a replica to catch up with the leader. Afterwards its state is used as it is, because a signature by a key
-/// that was removed in the meantime is not accepted anywhere.
+/// Timeout for a replica to catch up with the leader. Afterwards its state is used as it is,
+/// because a signature by a key that was removed in the meantime is not accepted anywhere.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between the checks of a replica that is catching up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
@@ -69,7 +70,8 @@ impl ClusterKeys {
     }
 }
 
-/// Waits until the replica has the leader's version of the cluster object. Returns at once if there is no leader.
+/// Waits until the replica has the leader's version of the cluster object. Returns at once if there
+/// is no leader.
 async fn catch_up(manager: &Manager) {
     let mut request = Request::new(GetClusterRequest {});
     request.extensions_mut().insert(Caller::Local);

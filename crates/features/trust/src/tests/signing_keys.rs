@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use super::*;
 use crate::{KeyCodec, KeyCodecError, KeyMaterial, keys};
 
-/// Treats the text of a file as its fingerprint. Files that start with `public` have no private key.
+/// Treats the text of a file as its fingerprint. Files that start with `public` have no private
+/// key.
 struct FakeCodec;
 
 impl KeyCodec for FakeCodec {

@@ -1,4 +1,5 @@
-//! The audit event of one gRPC call, from the request to the response. Managers and node-local services both use it.
+//! The audit event of one gRPC call, from the request to the response. Managers and node-local
+//! services both use it.
 
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
@@ -18,8 +19,8 @@ const ANONYMOUS: &str = "anonymous";
 #[derive(Clone)]
 pub struct CallerName(pub String);
 
-/// Audit event for a call in progress. Recorded exactly once, on drop. The outcome is unknown unless [`Self::finish`] or
-/// [`Self::fail`] is called.
+/// Audit event for a call in progress. Recorded exactly once, on drop. The outcome is unknown
+/// unless [`Self::finish`] or [`Self::fail`] is called.
 pub struct PendingEvent {
     recorder: Recorder,
     event: AuditEvent,
@@ -85,7 +86,8 @@ impl Recorder {
         PendingEvent { recorder: self.clone(), event, object, is_anonymous }
     }
 
-    /// Returns an event with only the caller and the manager that received the call, which may have forwarded it.
+    /// Returns an event with only the caller and the manager that received the call, which may have
+    /// forwarded it.
     pub fn caller_event(&self, view: &View, extensions: &http::Extensions) -> AuditEvent {
         let manager_id = match extensions.get::<ForwardedBy>() {
             Some(ForwardedBy(id)) => id,

@@ -1,9 +1,10 @@
 //! Evicts audit events when the log is full.
 //!
-//! Events recorded by managers and events reported by workers have separate limits, so a worker never evicts a manager's
-//! event. Each event is charged to an owner: the reporting worker, or otherwise the user (failed and successful calls
-//! count separately). Within each limit, only owners with more than an equal share lose events, starting with the oldest
-//! events of their most frequent action.
+//! Events recorded by managers and events reported by workers have separate limits, so a worker
+//! never evicts a manager's event. Each event is charged to an owner: the reporting worker, or
+//! otherwise the user (failed and successful calls count separately). Within each limit, only
+//! owners with more than an equal share lose events, starting with the oldest events of their most
+//! frequent action.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -16,7 +17,8 @@ use swarm_raft_store::View;
 
 use super::is_failure;
 
-/// Maximum number of stored events, applied separately to manager and worker events. Each set uses about 5 MB of memory.
+/// Maximum number of stored events, applied separately to manager and worker events. Each set uses
+/// about 5 MB of memory.
 const MAX_EVENTS: usize = 20_000;
 /// Number of extra events to evict, so that not every batch triggers an eviction.
 const EVICTION_MARGIN: usize = 1024;
@@ -79,7 +81,8 @@ impl Source {
 }
 
 impl Eviction {
-    /// Selects the events to evict so that `incoming` fits: first expired events, then events above their owner's share.
+    /// Selects the events to evict so that `incoming` fits: first expired events, then events above
+    /// their owner's share.
     pub fn plan(view: &View, now: UnixTime, incoming: &[AuditEvent]) -> Self {
         // The ID of a batch encodes its time.
         let cutoff = now - MAX_AGE;
@@ -129,7 +132,8 @@ fn consume_surplus<'v>(surplus: &mut HashMap<ActionKey<'v>, usize>, key: &Action
     true
 }
 
-/// Returns the number of events to evict per key so that `incoming` fits, for either worker or manager events.
+/// Returns the number of events to evict per key so that `incoming` fits, for either worker or
+/// manager events.
 fn count_surplus<'v>(
     batches: &[&'v AuditBatch],
     incoming: &[AuditEvent],

@@ -1,10 +1,10 @@
-//! Current manager addresses: the Raft membership, overridden by addresses announced by managers that have moved.
-//! Committing a new address requires a quorum, which may be impossible to form without that address. An announced
-//! address therefore takes effect immediately and is persisted across restarts. It is discarded once the membership has
-//! a new address.
+//! Current manager addresses: the Raft membership, overridden by addresses announced by managers
+//! that have moved. Committing a new address requires a quorum, which may be impossible to form
+//! without that address. An announced address therefore takes effect immediately and is persisted
+//! across restarts. It is discarded once the membership has a new address.
 //!
-//! The address book performs no authentication. Callers must record only addresses that a node announced for itself over
-//! mutual TLS.
+//! The address book performs no authentication. Callers must record only addresses that a node
+//! announced for itself over mutual TLS.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,8 +44,8 @@ struct AddressEntry {
 }
 
 impl AddressBook {
-    /// Opens an address book that persists announced addresses in `file`. An unreadable file is ignored, because
-    /// managers repeat their announcements.
+    /// Opens an address book that persists announced addresses in `file`. An unreadable file is
+    /// ignored, because managers repeat their announcements.
     pub fn open(file: &Path) -> Self {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
@@ -75,7 +75,8 @@ impl AddressBook {
             .collect()
     }
 
-    /// Applies the Raft membership. An unchanged membership address does not override a later announcement.
+    /// Applies the Raft membership. An unchanged membership address does not override a later
+    /// announcement.
     pub fn sync_with_members(&self, members: &[Member]) {
         let mut entries = self.entries();
         let before = serialize(&entries);

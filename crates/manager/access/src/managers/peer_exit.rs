@@ -1,8 +1,8 @@
 //! Detects that another manager's process has exited.
 //!
-//! The kernel closes the connections of a process that exits, and refuses new ones. Both are required as evidence: a
-//! firewall can reset the connections of a running manager, and the kernel accepts connections for a manager that is
-//! overloaded or suspended.
+//! The kernel closes the connections of a process that exits, and refuses new ones. Both are
+//! required as evidence: a firewall can reset the connections of a running manager, and the kernel
+//! accepts connections for a manager that is overloaded or suspended.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// Time for which a probe keeps its connection open. An exiting process may close its listener after its connections,
-/// which resets the probe. Also limits the rate of probes.
+/// Time for which a probe keeps its connection open. An exiting process may close its listener
+/// after its connections, which resets the probe. Also limits the rate of probes.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delays before the probes that follow one closed connection.
 const PROBE_DELAYS: [Duration; 4] = [
@@ -23,7 +23,8 @@ const PROBE_DELAYS: [Duration; 4] = [
     Duration::from_millis(100),
 ];
 
-/// Resolves when a peer has closed a connection, as reported by `disconnects`, and its `address` refuses connections.
+/// Resolves when a peer has closed a connection, as reported by `disconnects`, and its `address`
+/// refuses connections.
 pub(super) async fn wait_for_exit(
     mut disconnects: watch::Receiver<()>,
     address: impl Fn() -> String,
@@ -58,7 +59,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a listener on a loopback address that no other test uses, so that its port stays closed after a drop.
+    /// Returns a listener on a loopback address that no other test uses, so that its port stays
+    /// closed after a drop.
     async fn listen(host: u8) -> (TcpListener, String) {
         let listener = TcpListener::bind(format!("127.99.0.{host}:0")).await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();

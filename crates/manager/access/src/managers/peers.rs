@@ -1,4 +1,5 @@
-//! Pool of persistent, automatically reconnecting channels to other managers, one per peer and channel class.
+//! Pool of persistent, automatically reconnecting channels to other managers, one per peer and
+//! channel class.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,11 +15,12 @@ use tonic::transport::Channel;
 use crate::managers::address_book::AddressBook;
 use crate::managers::peer_exit;
 
-/// Maximum number of cached channels. At the limit, user channels are evicted; each closes after its last request completes.
+/// Maximum number of cached channels. At the limit, user channels are evicted; each closes after
+/// its last request completes.
 const MAX_CHANNELS: usize = 256;
 
-/// Selects one of the connections to a peer. Streams on a connection share its flow control window, so a caller that
-/// does not read its responses would stall all other streams.
+/// Selects one of the connections to a peer. Streams on a connection share its flow control window,
+/// so a caller that does not read its responses would stall all other streams.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ChannelClass {
     /// This manager's own requests.
@@ -81,7 +83,8 @@ impl PeerChannels {
         peer_exit::wait_for_exit(disconnects, || self.address(member)).await;
     }
 
-    /// Returns a channel to `member` that verifies its node ID. A new channel is created if the address has changed.
+    /// Returns a channel to `member` that verifies its node ID. A new channel is created if the
+    /// address has changed.
     pub fn channel(&self, member: &Member) -> Result<Channel, CaError> {
         self.channel_for_class(member, ChannelClass::OwnRequests)
     }

@@ -1,4 +1,5 @@
-//! Quorum checks for removing managers. `swarm_raft_store` does the calculation; this module builds the errors.
+//! Quorum checks for removing managers. `swarm_raft_store` does the calculation; this module builds
+//! the errors.
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, NodeRole};
@@ -6,9 +7,9 @@ use swarm_raft_store::{MemberState, RemovalImpact, View};
 
 use crate::error::ApiError;
 
-/// Checks that `node_id` can be removed from the Raft group. Fails if it is the last manager or if the remaining
-/// reachable managers would not form a quorum. Nodes in `leaving` are treated as already removed. The error includes the
-/// quorum calculation.
+/// Checks that `node_id` can be removed from the Raft group. Fails if it is the last manager or if
+/// the remaining reachable managers would not form a quorum. Nodes in `leaving` are treated as
+/// already removed. The error includes the quorum calculation.
 pub fn check_removal(
     members: &[MemberState],
     node_id: &Id<Node>,
@@ -63,7 +64,8 @@ pub fn describe_removal(members: &[MemberState], node_id: &Id<Node>) -> String {
     RemovalImpact::new(members, |m| m.member.node_id == node_id).to_string()
 }
 
-/// Returns the nodes with a desired role of worker. Some may still be managers, and quorum checks must treat them as removed.
+/// Returns the nodes with a desired role of worker. Some may still be managers, and quorum checks
+/// must treat them as removed.
 pub fn desired_workers(view: &View) -> Vec<IdBuf<Node>> {
     view.all::<Node>()
         .filter(|node| {

@@ -1,7 +1,8 @@
-//! Reads served from a follower's local replica. Clients that poll frequently opt in; see [`swarm_rpc::replica_read`].
+//! Reads served from a follower's local replica. Clients that poll frequently opt in; see
+//! [`swarm_rpc::replica_read`].
 //!
-//! Writes through this manager are visible to later reads: every leader response includes the store version, and a read
-//! waits until the local replica reaches it.
+//! Writes through this manager are visible to later reads: every leader response includes the store
+//! version, and a read waits until the local replica reaches it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lifetime of cached manager statuses.
 const STATUS_TTL: Duration = Duration::from_secs(1);
 
-/// Request extension that marks a read served from the local replica, without contacting the leader.
+/// Request extension that marks a read served from the local replica, without contacting the
+/// leader.
 #[derive(Clone)]
 pub struct ReplicaRead {
     /// Recent manager statuses from the leader, by node ID. Empty unless the request reads nodes.
@@ -62,7 +64,8 @@ impl ReplicaReadGate {
         response.headers_mut().insert(STORE_VERSION_HEADER, version);
     }
 
-    /// Records the version in a leader's response, so that later local reads are at least as recent.
+    /// Records the version in a leader's response, so that later local reads are at least as
+    /// recent.
     pub fn observe_version<B>(&self, response: &Response<B>) {
         let version = response
             .headers()
@@ -77,7 +80,8 @@ impl ReplicaReadGate {
 
         let statuses = match kind {
             ReadKind::ManagerStatuses => {
-                // Spawn a task, so that a throttled caller does not hold the lock that other callers need.
+                // Spawn a task, so that a throttled caller does not hold the lock that other
+                // callers need.
                 let reads = self.clone();
                 let leader = leader.clone();
                 let statuses = tokio::spawn(async move { reads.statuses(&leader).await });

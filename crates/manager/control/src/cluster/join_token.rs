@@ -1,4 +1,5 @@
-//! Creation and revocation of temporary join tokens. The client generates a token and sends only its digest.
+//! Creation and revocation of temporary join tokens. The client generates a token and sends only
+//! its digest.
 
 use std::time::Duration;
 
@@ -78,8 +79,8 @@ fn insert(tokens: &mut Vec<TemporaryJoinToken>, token: TemporaryJoinToken) -> Re
     Ok(())
 }
 
-/// Expires the token immediately. Its record is kept until the next token is created, so that a retried request also
-/// returns the node that used it.
+/// Expires the token immediately. Its record is kept until the next token is created, so that a
+/// retried request also returns the node that used it.
 pub async fn revoke(
     context: &ControlContext,
     request: RevokeJoinTokenRequest,

@@ -1,4 +1,5 @@
-//! Manager keys: the autolock unlock key and the snapshot recovery key. These are the only RPCs that return the keys.
+//! Manager keys: the autolock unlock key and the snapshot recovery key. These are the only RPCs
+//! that return the keys.
 
 use std::time::Duration;
 

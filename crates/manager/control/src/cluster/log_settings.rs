@@ -4,7 +4,8 @@ use swarm_access::error::ApiError;
 use swarm_api::ClusterSpec;
 use swarm_spec::log_driver;
 
-/// Returns `spec` with the credentials that were redacted when the caller read it, and validates its log settings.
+/// Returns `spec` with the credentials that were redacted when the caller read it, and validates
+/// its log settings.
 pub(super) fn resolve(
     spec: &ClusterSpec,
     stored: Option<&ClusterSpec>,

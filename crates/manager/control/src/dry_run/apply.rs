@@ -1,4 +1,5 @@
-//! Applies dry-run changes to a copy of the cluster through the regular handlers, so that the same validation applies.
+//! Applies dry-run changes to a copy of the cluster through the regular handlers, so that the same
+//! validation applies.
 
 use swarm_access::error::ApiError;
 use swarm_raft_store::View;
@@ -78,7 +79,8 @@ async fn apply_batch(
     for change in changes {
         match change {
             Change::CreateService(request) => batch.creations.push(request),
-            // The copy of the store has no history, so it would take a status update for a concurrent change of the spec.
+            // The copy of the store has no history, so it would take a status update for a
+            // concurrent change of the spec.
             Change::UpdateService(request) => {
                 batch.updates.push(UpdateServiceRequest { version: None, ..request });
             }

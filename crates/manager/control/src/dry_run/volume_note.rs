@@ -6,7 +6,8 @@ use swarm_orchestrator::volume::owner_hostname;
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 
-/// Returns the note for the slot in which `new` replaces `old`. Empty if the task finds its data in place.
+/// Returns the note for the slot in which `new` replaces `old`. Empty if the task finds its data in
+/// place.
 pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> String {
     if new.node_id.is_empty() {
         return String::new();

@@ -1,7 +1,7 @@
 //! Validation of user-specified subnets: syntax, expansion and overlaps.
 //!
-//! Subnets of two networks may overlap unless a container could attach to both. No subnet may overlap with the ingress
-//! network, and the networks of a service may not overlap with each other.
+//! Subnets of two networks may overlap unless a container could attach to both. No subnet may
+//! overlap with the ingress network, and the networks of a service may not overlap with each other.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -21,7 +21,8 @@ const MAX_SUBNETS: usize = 256;
 /// Maximum IPv4 prefix length. Fits a gateway, a service, a node and three tasks.
 const MAX_PREFIX_LEN: u8 = 29;
 
-/// Minimum ingress prefix length. The ingress network identifies nodes by 16 bits of their addresses.
+/// Minimum ingress prefix length. The ingress network identifies nodes by 16 bits of their
+/// addresses.
 const MIN_INGRESS_PREFIX_LEN: u8 = 16;
 /// Maximum number of ingress addresses. Two of the 65,536 values are reserved.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
@@ -349,7 +350,8 @@ pub fn warnings(view: &View, network: &Network) -> Vec<String> {
     warnings
 }
 
-/// Returns warnings for host routes that overlap with the network. LAN networks intentionally share the hosts' subnet.
+/// Returns warnings for host routes that overlap with the network. LAN networks intentionally share
+/// the hosts' subnet.
 fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
     if network.driver().is_lan() {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Validation of networks without inter-node tunnels: node-local bridges and macvlan and ipvlan networks on the hosts' LAN.
+//! Validation of networks without inter-node tunnels: node-local bridges and macvlan and ipvlan
+//! networks on the hosts' LAN.
 
 use ipnet::Ipv6Net;
 use swarm_access::error::ApiError;
@@ -69,8 +70,8 @@ fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range because free addresses
-/// on the host network cannot be detected.
+/// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range
+/// because free addresses on the host network cannot be detected.
 fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     // Without a gateway, a network can have several subnets.
     let is_routed = spec.driver_opts.get(IPVLAN_MODE_OPTION).is_some_and(|mode| mode != "l2");

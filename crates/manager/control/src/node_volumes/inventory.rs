@@ -1,11 +1,13 @@
-//! The volume inventory of a node, and the hysteresis that keeps small size changes out of the Raft log.
+//! The volume inventory of a node, and the hysteresis that keeps small size changes out of the Raft
+//! log.
 
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_api::{LocalVolume, id, name};
 
 use crate::volume::reported::MAX_SIZE_BYTES;
 
-/// A size is stored if it differs from the stored size by more than this fraction of it, and by [`MIN_SIZE_CHANGE`] bytes.
+/// A size is stored if it differs from the stored size by more than this fraction of it, and by
+/// [`MIN_SIZE_CHANGE`] bytes.
 const SIZE_CHANGE_DIVISOR: u64 = 20;
 const MIN_SIZE_CHANGE: u64 = 256 << 10;
 /// Maximum length of a driver name, in bytes.
@@ -18,7 +20,8 @@ pub(super) fn settle_size(stored: u64, reported: u64) -> u64 {
     if stored == 0 || stored.abs_diff(reported) > threshold { reported } else { stored }
 }
 
-/// Returns the inventory to store: the valid entries of `reported`, sorted and limited. `stored` must be sorted.
+/// Returns the inventory to store: the valid entries of `reported`, sorted and limited. `stored`
+/// must be sorted.
 pub(super) fn sanitize(stored: &[LocalVolume], reported: &[LocalVolume]) -> Vec<LocalVolume> {
     let mut valid: Vec<&LocalVolume> = reported.iter().filter(|volume| is_valid(volume)).collect();
     valid.sort_by_key(|volume| &volume.name);

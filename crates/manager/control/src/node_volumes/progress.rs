@@ -13,7 +13,8 @@ use crate::volume::reported::{MAX_SIZE_BYTES, sanitize_backup, sanitize_error};
 /// Minimum time between a write to a volume and a progress update within the same stage.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(750);
 
-/// Returns the progress to store, or `None` if the report is stale, too frequent or not the caller's to make.
+/// Returns the progress to store, or `None` if the report is stale, too frequent or not the
+/// caller's to make.
 pub(super) fn accept(
     volume: &Volume,
     node_id: &Id<Node>,

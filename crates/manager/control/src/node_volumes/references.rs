@@ -34,7 +34,8 @@ pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReference
     response
 }
 
-/// Returns service names by the keys of their images. A rollback needs the image of the previous spec.
+/// Returns service names by the keys of their images. A rollback needs the image of the previous
+/// spec.
 fn services_by_image(view: &View) -> BTreeMap<String, &str> {
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {

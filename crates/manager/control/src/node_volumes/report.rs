@@ -1,5 +1,6 @@
-//! Applies a node's volume report in a transaction. Entries about other nodes' copies and operations are ignored, because an
-//! honest node sends them too when a report crosses a change of ownership.
+//! Applies a node's volume report in a transaction. Entries about other nodes' copies and
+//! operations are ignored, because an honest node sends them too when a report crosses a change of
+//! ownership.
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -16,12 +17,13 @@ use super::{inventory, progress};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Complete,
-    /// Some changes exceeded the rate limit or the size of a commit. The node must repeat the report.
+    /// Some changes exceeded the rate limit or the size of a commit. The node must repeat the
+    /// report.
     Partial,
 }
 
-/// Records the report of node `node_id`. `acquire` is called before each change that a node could repeat indefinitely, and
-/// returns whether it is allowed. Fails if the node was removed.
+/// Records the report of node `node_id`. `acquire` is called before each change that a node could
+/// repeat indefinitely, and returns whether it is allowed. Fails if the node was removed.
 pub fn apply_report(
     tx: &mut Transaction,
     node_id: &Id<Node>,

@@ -1,8 +1,9 @@
-//! Determines which DNS names of a service other stacks can resolve. Such names are called exported.
+//! Determines which DNS names of a service other stacks can resolve. Such names are called
+//! exported.
 //!
-//! A service that only admins have changed exports all of its names, as in Docker. Once an operator creates or modifies
-//! the service, it permanently has a [`DnsScope`] and exports only the names that its stack owns or that an admin added.
-//! Nodes keep all other names private to the stack.
+//! A service that only admins have changed exports all of its names, as in Docker. Once an operator
+//! creates or modifies the service, it permanently has a [`DnsScope`] and exports only the names
+//! that its stack owns or that an admin added. Nodes keep all other names private to the stack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,8 +54,8 @@ fn newly_declared_names(service: &Service, spec: &ServiceSpec) -> Vec<NetworkDns
     declared_names(spec).filter(|name| !earlier_names.contains(name)).collect()
 }
 
-/// Restricts the DNS names of a task that an operator connects to a network, and gives the task's service a scope if it
-/// has none. Has no effect for admins.
+/// Restricts the DNS names of a task that an operator connects to a network, and gives the task's
+/// service a scope if it has none. Has no effect for admins.
 pub fn restrict_task(
     client: Option<&ApiClient>,
     tx: &mut Transaction,
@@ -76,7 +77,8 @@ pub fn restrict_task(
     Ok(())
 }
 
-/// Returns the names that admins have granted to a service. For a service without a scope, these are all of its declared names.
+/// Returns the names that admins have granted to a service. For a service without a scope, these
+/// are all of its declared names.
 fn granted_names(service: &Service) -> BTreeSet<NetworkDnsName> {
     match &service.dns_scope {
         Some(scope) => {
@@ -115,7 +117,8 @@ fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope
     DnsScope { owned: owned.into_iter().collect(), granted }
 }
 
-/// Returns the service name, aliases and literal hostname that a spec declares on each of its networks.
+/// Returns the service name, aliases and literal hostname that a spec declares on each of its
+/// networks.
 fn declared_names(spec: &ServiceSpec) -> impl Iterator<Item = NetworkDnsName> {
     let hostname = spec.container().map(|container| container.hostname.as_str());
     let hostname = hostname.filter(|name| !name.is_empty() && !name.contains("{{"));
@@ -139,8 +142,8 @@ fn exported_names(service: &Service) -> BTreeSet<String> {
     granted.chain(owned_names(service).cloned()).collect()
 }
 
-/// Rejects a newly exported name that is also exported by a service in another stack, if either service owns the name
-/// through its stack prefix. The result does not depend on creation order.
+/// Rejects a newly exported name that is also exported by a service in another stack, if either
+/// service owns the name through its stack prefix. The result does not depend on creation order.
 pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
     let added = newly_exported_names(tx);
     if added.is_empty() {

@@ -36,7 +36,8 @@ pub fn assigned_stacks(cluster: Option<&Cluster>) -> BTreeSet<&str> {
     clients.flat_map(|client| &client.stacks).map(String::as_str).collect()
 }
 
-/// Returns the stacks that follow a repository. Their controllers are operators, but they have no dedicated quota.
+/// Returns the stacks that follow a repository. Their controllers are operators, but they have no
+/// dedicated quota.
 fn followed_stacks(view: &View) -> impl Iterator<Item = &str> {
     view.all::<Stack>().filter(|stack| stack.follow.is_some()).map(Stack::name)
 }
@@ -101,7 +102,8 @@ impl<'a> Stacks<'a> {
         Self(stacks)
     }
 
-    /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns all stacks if `stack` is empty.
+    /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns
+    /// all stacks if `stack` is empty.
     pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
         self.0
             .iter()
@@ -246,7 +248,8 @@ fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &s
     })
 }
 
-/// Returns the text before the first template action in `name`, and whether `name` contains an action.
+/// Returns the text before the first template action in `name`, and whether `name` contains an
+/// action.
 pub fn literal_prefix(name: &str) -> (&str, bool) {
     // `{{-` also trims the white space before it.
     match name.split_once("{{") {

@@ -1,8 +1,8 @@
 //! Enforces stack quotas on operator transactions and reports quota usage.
 //!
-//! A stack has a dedicated quota once an admin assigns it to an operator or configures a quota for it. All other objects
-//! share one quota, so creating more stacks does not raise the limit. A transaction is rejected only if it increases the
-//! usage of an exhausted resource.
+//! A stack has a dedicated quota once an admin assigns it to an operator or configures a quota for
+//! it. All other objects share one quota, so creating more stacks does not raise the limit. A
+//! transaction is rejected only if it increases the usage of an exhausted resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,9 @@ use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};
 /// Key of the shared quota. Limits configured under this key are also the defaults for all stacks.
 const SHARED_KEY: &str = "";
 
-/// Maximum address space of the subnets that operators choose within one quota, in blocks of 256 addresses. Automatic
-/// allocation avoids these subnets, so they could otherwise use up the address pool of all stacks.
+/// Maximum address space of the subnets that operators choose within one quota, in blocks of 256
+/// addresses. Automatic allocation avoids these subnets, so they could otherwise use up the address
+/// pool of all stacks.
 const MAX_SUBNET_BLOCKS: u64 = 2048;
 
 /// Usage by quota key.
@@ -129,7 +130,8 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
         let before = written.before.get(key).copied().unwrap_or_default();
 
         for resource in Resource::ALL {
-            // The built-in default does not require limits, so that ordinary stacks can be deployed.
+            // The built-in default does not require limits, so that ordinary stacks can be
+            // deployed.
             let requires_limits =
                 quotas.configured_limits(key).get(resource).is_some_and(|limit| limit != UNLIMITED);
             if requires_limits && after.unlimited(resource) > before.unlimited(resource) {
@@ -181,7 +183,8 @@ fn charged_blocks(quotas: &Quotas<'_>, key: &str, network: &Network) -> u64 {
     if quotas.quota_key(stack_name(network)) == key { subnet_blocks(network) } else { 0 }
 }
 
-/// Returns the number of /24 blocks that a network's explicit subnets occupy, or 0 for an admin-only network.
+/// Returns the number of /24 blocks that a network's explicit subnets occupy, or 0 for an
+/// admin-only network.
 fn subnet_blocks(network: &Network) -> u64 {
     if network.spec.as_ref().and_then(grant::restricted_network_setting).is_some() {
         return 0;

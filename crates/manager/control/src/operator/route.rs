@@ -8,7 +8,8 @@ use swarm_spec::grant;
 
 use super::{OperatorAuthorizer, missing_grant};
 
-/// Returns whether the managers have changed only what they derive from the routes and labels of other services.
+/// Returns whether the managers have changed only what they derive from the routes and labels of
+/// other services.
 pub(super) fn is_derived_change(before: Option<&Service>, after: Option<&Service>) -> bool {
     let Some((before, after)) = before.zip(after) else { return false };
     if before.label_routes == after.label_routes && before.auth_target == after.auth_target {

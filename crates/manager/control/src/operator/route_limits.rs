@@ -1,5 +1,6 @@
-//! Limits what the routes of an operator's stack cost every proxy. The cost also grows without a write to the service of a route:
-//! through a secret, through middleware in the labels of another service, and through an automatic rollback.
+//! Limits what the routes of an operator's stack cost every proxy. The cost also grows without a
+//! write to the service of a route: through a secret, through middleware in the labels of another
+//! service, and through an automatic rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,7 +120,8 @@ fn stack_cost<'a>(
     total
 }
 
-/// Returns the services that change if every possible automatic rollback of `services` occurs, by ID.
+/// Returns the services that change if every possible automatic rollback of `services` occurs, by
+/// ID.
 fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Service> {
     let mut restored: Vec<Service> = Vec::new();
     for &service in services {

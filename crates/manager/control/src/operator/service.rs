@@ -1,4 +1,5 @@
-//! Authorizes operator writes to services and tasks, including required grants and referenced objects.
+//! Authorizes operator writes to services and tasks, including required grants and referenced
+//! objects.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
@@ -63,8 +64,9 @@ impl OperatorAuthorizer<'_> {
         Ok(())
     }
 
-    /// Describes the host access of a service or of any of its remaining tasks. Tasks of an earlier spec count too,
-    /// because during an update they are restarted with the service's current labels.
+    /// Describes the host access of a service or of any of its remaining tasks. Tasks of an earlier
+    /// spec count too, because during an update they are restarted with the service's current
+    /// labels.
     fn host_access(&self, service: &Service) -> Option<String> {
         let mut tasks: Vec<&Task> = self
             .view
@@ -96,8 +98,8 @@ impl OperatorAuthorizer<'_> {
         Ok(())
     }
 
-    /// Denies a new ingress port on which a host process is listening, because the service would intercept that
-    /// process's connections.
+    /// Denies a new ingress port on which a host process is listening, because the service would
+    /// intercept that process's connections.
     fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
         let old_ports = before.map(Service::ports).unwrap_or_default();
 
@@ -165,8 +167,8 @@ impl OperatorAuthorizer<'_> {
         Ok(())
     }
 
-    /// Checks that the operator may use a network. Networks without a stack are shared by all stacks, and predefined
-    /// networks are not stored objects.
+    /// Checks that the operator may use a network. Networks without a stack are shared by all
+    /// stacks, and predefined networks are not stored objects.
     fn check_network_use(&self, id: &Id<Network>) -> Result<(), ApiError> {
         let Some(network) = self.view.get::<Network>(id) else { return Ok(()) };
 

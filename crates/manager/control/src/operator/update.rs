@@ -7,8 +7,8 @@ use swarm_spec::grant;
 
 use super::restricted_client;
 
-/// Returns whether an update only scales or restarts the service. These are the only changes that an operator may apply
-/// to a service with host access; all other fields must be equal.
+/// Returns whether an update only scales or restarts the service. These are the only changes that
+/// an operator may apply to a service with host access; all other fields must be equal.
 pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     // Copy the fields that may change into the old spec, and compare the rest.
     let mut allowed = before.clone();
@@ -31,8 +31,8 @@ pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool 
     before.is_none_or(|before| template(before) != template(after))
 }
 
-/// Enables a private user namespace for tasks defined by an operator. A spec with host access is left unchanged so that
-/// the authorization check reports it.
+/// Enables a private user namespace for tasks defined by an operator. A spec with host access is
+/// left unchanged so that the authorization check reports it.
 pub fn enforce_private_userns(
     client: Option<&ApiClient>,
     before: Option<&ServiceSpec>,

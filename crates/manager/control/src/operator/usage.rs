@@ -148,8 +148,8 @@ pub fn task_usage(spec: Option<&TaskSpec>) -> Usage {
     Usage { amounts, ..Usage::default() }
 }
 
-/// Returns whether a task is stopping with a long grace period. Such a task still uses resources although its service no
-/// longer counts it.
+/// Returns whether a task is stopping with a long grace period. Such a task still uses resources
+/// although its service no longer counts it.
 pub fn is_lingering(view: &View, task: &Task) -> bool {
     let grace = task.container().and_then(|container| container.stop_grace_period.as_ref());
     grace.is_some_and(|grace| time::to_std(grace) > MAX_UNCHARGED_STOP_GRACE)

@@ -1,5 +1,5 @@
-//! Volume ownership. Not every volume is a cluster object, so the name identifies the stack. In a service, a
-//! name may be a template that is expanded on the node.
+//! Volume ownership. Not every volume is a cluster object, so the name identifies the stack. In a
+//! service, a name may be a template that is expanded on the node.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -16,8 +16,8 @@ use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
 use crate::in_use::bound_tasks;
 
 impl OperatorAuthorizer<'_> {
-    /// Rejects a volume unless every possible expansion of its name belongs to the service's stack. `is_new` is false
-    /// for an existing mount.
+    /// Rejects a volume unless every possible expansion of its name belongs to the service's stack.
+    /// `is_new` is false for an existing mount.
     pub(super) fn check_volume(
         &self,
         service: &Service,
@@ -27,7 +27,8 @@ impl OperatorAuthorizer<'_> {
         self.check_volume_name(stack_name(service), &mount.source, is_new)
     }
 
-    /// Rejects access to the data of a volume, unless the operator could mount it and run commands in its containers.
+    /// Rejects access to the data of a volume, unless the operator could mount it and run commands
+    /// in its containers.
     pub(super) fn check_volume_access(&self, name: &str) -> Result<(), ApiError> {
         let volume = self.view.by_name::<Volume>(name);
         let stack = self.owning_stack(name, volume);
@@ -167,7 +168,8 @@ impl<'a> ProtectedVolumes<'a> {
     }
 }
 
-/// Index keyed by volume name. A template name matches every name that starts with its literal prefix.
+/// Index keyed by volume name. A template name matches every name that starts with its literal
+/// prefix.
 struct NameIndex<'a, T> {
     /// Entries keyed by plain name or literal prefix.
     literals: BTreeMap<&'a str, T>,
@@ -182,8 +184,8 @@ impl<T> Default for NameIndex<'_, T> {
 }
 
 impl<'a, T: Copy> NameIndex<'a, T> {
-    /// Adds an entry. Names that start with a template action are ignored, because they could expand to any name and
-    /// would block every volume.
+    /// Adds an entry. Names that start with a template action are ignored, because they could
+    /// expand to any name and would block every volume.
     fn insert(&mut self, name: &'a str, value: T) {
         let (literal, is_template) = literal_prefix(name);
         if literal.is_empty() {

@@ -1,4 +1,5 @@
-//! Checks a service's static addresses against their networks and against the other users of those networks.
+//! Checks a service's static addresses against their networks and against the other users of those
+//! networks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -37,8 +38,8 @@ fn join_subnets(subnets: &[Ipv4Net]) -> String {
     subnets.iter().map(Ipv4Net::to_string).collect::<Vec<_>>().join(" or ")
 }
 
-/// Rejects the static addresses that the service has gained since `before` and cannot have. Must be called after all
-/// writes of a transaction, so that services can swap addresses.
+/// Rejects the static addresses that the service has gained since `before` and cannot have. Must be
+/// called after all writes of a transaction, so that services can swap addresses.
 pub fn check(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
     let Some(service) = view.get::<Service>(id) else { return Ok(()) };
     let stored = before.get::<Service>(id);
@@ -154,7 +155,8 @@ fn reserves(service: &Service, network: &Network, address: IpAddr) -> bool {
     config.is_some_and(|config| config.static_addresses().any(|other| other == address))
 }
 
-/// Describes the object that has the address and is not about to release it. The tasks of `service` pass it on.
+/// Describes the object that has the address and is not about to release it. The tasks of `service`
+/// pass it on.
 fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr) -> Option<String> {
     let is_match = |id: &str, other: &str| id == network.id && other.parse() == Ok(address);
 

@@ -9,8 +9,8 @@ use super::canonical::without_empty_sections;
 use super::image_access::images;
 use crate::write::ImageAdmission;
 
-/// Returns whether writing `spec` starts tasks from a template that is not running. Other changes, such as scaling, remain
-/// possible for a service that violates the policy.
+/// Returns whether writing `spec` starts tasks from a template that is not running. Other changes,
+/// such as scaling, remain possible for a service that violates the policy.
 pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
     let is_stopped = stored.is_stopped();
@@ -48,7 +48,8 @@ fn image_names(spec: &ServiceSpec) -> Option<String> {
     Some(Vec::from_iter(spec.container()?.images()).join(" "))
 }
 
-/// Admits the images of a service that is about to be written. `view` still shows its stored version, if any.
+/// Admits the images of a service that is about to be written. `view` still shows its stored
+/// version, if any.
 pub fn check(
     admission: &dyn ImageAdmission,
     view: &View,

@@ -11,8 +11,8 @@ use super::{admission, apply_spec, image_access};
 use crate::context::ControlContext;
 use crate::operator::ownership::members;
 
-/// Returns `service` updated to `image`, which must belong to the repository of its current image. Fails if the trust
-/// policy rejects it. Must be called within [`ControlContext::write`].
+/// Returns `service` updated to `image`, which must belong to the repository of its current image.
+/// Fails if the trust policy rejects it. Must be called within [`ControlContext::write`].
 pub fn update_image(
     context: &ControlContext,
     view: &View,
@@ -56,7 +56,8 @@ pub fn update_image(
     Ok(service)
 }
 
-/// Records the images that a stack rollback has replaced since `before`, so that they are not deployed again automatically.
+/// Records the images that a stack rollback has replaced since `before`, so that they are not
+/// deployed again automatically.
 pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
         let Some(service) = tx.view().get::<Service>(old.id()) else { continue };

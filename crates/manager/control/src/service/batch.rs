@@ -1,4 +1,5 @@
-//! Bounds the work done in an operator's transaction, because it delays all other writes and quotas are checked only at the end.
+//! Bounds the work done in an operator's transaction, because it delays all other writes and quotas
+//! are checked only at the end.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,8 @@ impl BatchLimiter {
         }
     }
 
-    /// Records a write to the service `id`. Fails if the batch already contains the service or exceeds [`MAX_LIST_ENTRIES`].
+    /// Records a write to the service `id`. Fails if the batch already contains the service or
+    /// exceeds [`MAX_LIST_ENTRIES`].
     pub fn add(&mut self, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
         if !self.is_limited {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Admission of canary releases: whether an update starts one, and how it affects one that is in progress.
+//! Admission of canary releases: whether an update starts one, and how it affects one that is in
+//! progress.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +11,11 @@ use swarm_spec::canary;
 
 use crate::operator::ownership::members;
 
-/// Starts, continues or ends the release of `service`, whose spec has just been replaced. `before` is its earlier state.
+/// Starts, continues or ends the release of `service`, whose spec has just been replaced. `before`
+/// is its earlier state.
 ///
-/// During a release, the previous spec remains the stable one, so that every kind of rollback restores it.
+/// During a release, the previous spec remains the stable one, so that every kind of rollback
+/// restores it.
 pub(super) fn update_state(before: &Service, service: &mut Service) {
     let fresh = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
     let Some(mut state) = service.canary.take() else {
@@ -75,7 +78,8 @@ fn obstacle(stable: &Service) -> Option<String> {
     Some(format!("two versions cannot run at once with {setting}"))
 }
 
-/// Warns if an update replaces the tasks without the configured release. `before` is the state that preceded it.
+/// Warns if an update replaces the tasks without the configured release. `before` is the state that
+/// preceded it.
 pub fn warning(before: &View, service: &Service) -> Option<String> {
     let old = before.get::<Service>(service.id())?;
     let is_skipped = service.canary_config().is_some()
@@ -90,8 +94,8 @@ pub fn warning(before: &View, service: &Service) -> Option<String> {
     Some(format!("this update is not a canary release, because {reason}"))
 }
 
-/// Ends the releases that a stack rollback has started since `before`. The restored versions have run before, and a rollback
-/// must not wait for traffic.
+/// Ends the releases that a stack rollback has started since `before`. The restored versions have
+/// run before, and a rollback must not wait for traffic.
 pub fn skip_for_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
         let Some(service) = tx.view().get::<Service>(old.id()) else { continue };

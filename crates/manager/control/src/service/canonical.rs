@@ -1,5 +1,5 @@
-//! Canonical form of service specs, for comparisons. Docker clients send empty sections that `swarmctl` omits, and that
-//! difference must not replace tasks or appear as a change.
+//! Canonical form of service specs, for comparisons. Docker clients send empty sections that
+//! `swarmctl` omits, and that difference must not replace tasks or appear as a change.
 
 use swarm_api::ServiceSpec;
 

@@ -12,7 +12,8 @@ use super::{ServiceUpdate, create_one, new_service};
 use crate::context::ControlContext;
 use crate::operator::restricted_client;
 
-/// Applies defaults to the spec of a declared service and runs the validation that does not require the store.
+/// Applies defaults to the spec of a declared service and runs the validation that does not require
+/// the store.
 pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Service, ApiError> {
     new_service(id, CreateServiceRequest { spec, registry_auth, allow_unrunnable: true })
 }
@@ -70,7 +71,8 @@ impl<'a> ServiceApplier<'a> {
 
         self.limiter.add(tx.view(), Id::new(&id))?;
 
-        // An admin who restores a spec that an operator wrote must not lift the operator's restrictions.
+        // An admin who restores a spec that an operator wrote must not lift the operator's
+        // restrictions.
         let restores_restrictions = action.is_some()
             && restricted_client(self.context.client.as_ref()).is_none()
             && (dns_scope.is_some() || !image_access.is_empty());
@@ -87,8 +89,9 @@ impl<'a> ServiceApplier<'a> {
     }
 }
 
-/// Copies the force-update counter of `stored`, so that its tasks are not replaced needlessly. If the service is
-/// autoscaled, also copies its replica count, clamped to the new range. Keeps an automatically updated image.
+/// Copies the force-update counter of `stored`, so that its tasks are not replaced needlessly. If
+/// the service is autoscaled, also copies its replica count, clamped to the new range. Keeps an
+/// automatically updated image.
 fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
     stored.keep_auto_updated_image(&mut spec);
     if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {

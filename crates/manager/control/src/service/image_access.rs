@@ -1,7 +1,8 @@
-//! Records whether an operator selected a service's images, so that nodes can restrict where each one is fetched from.
+//! Records whether an operator selected a service's images, so that nodes can restrict where each
+//! one is fetched from.
 //!
-//! There is one record per image reference, and it is kept as long as a rollback could restore that image. An unchanged
-//! image keeps its record regardless of which client updates the service.
+//! There is one record per image reference, and it is kept as long as a rollback could restore that
+//! image. An unchanged image keeps its record regardless of which client updates the service.
 
 use swarm_access::error::ApiError;
 use swarm_api::image_access::ImagePolicy;
@@ -13,7 +14,8 @@ use crate::context::{ControlContext, stored_cluster};
 use crate::operator::ownership::Stacks;
 use crate::operator::restricted_client;
 
-/// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
+/// Updates `service.image_access` for a service that is about to be written. `view` still shows its
+/// stored version, if any.
 ///
 /// Fails if an operator selects a repository of the cluster registry that is not allowed.
 pub fn update_records(
@@ -59,7 +61,8 @@ pub fn remove_unused(service: &mut Service) {
     service.image_access = access;
 }
 
-/// Records the access that `operator` has to `image`. An image that the service has used before keeps its existing record.
+/// Records the access that `operator` has to `image`. An image that the service has used before
+/// keeps its existing record.
 fn record_operator_image(
     operator: &ApiClient,
     view: &View,

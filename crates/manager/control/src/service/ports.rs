@@ -37,8 +37,8 @@ impl<'p> PublishedPorts<'p> {
     }
 }
 
-/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only cause a
-/// [`daemon_port_warning`].
+/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only
+/// cause a [`daemon_port_warning`].
 fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path_port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
@@ -95,8 +95,9 @@ pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
     })
 }
 
-/// Rejects ports in use by another service or by nodes. Two services may publish the same host-mode port, because the
-/// scheduler places them on different nodes. Ports already present in `before` are not rechecked against nodes.
+/// Rejects ports in use by another service or by nodes. Two services may publish the same host-mode
+/// port, because the scheduler places them on different nodes. Ports already present in `before`
+/// are not rechecked against nodes.
 pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
     let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
     let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();

@@ -1,4 +1,5 @@
-//! Resolves names in a service spec to IDs. Runs inside the write transaction, so all referenced objects exist at commit time.
+//! Resolves names in a service spec to IDs. Runs inside the write transaction, so all referenced
+//! objects exist at commit time.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +73,8 @@ pub fn check_variables(
     Ok(())
 }
 
-/// Completes a reference. One that predates an update of the data keeps its name, because a change would replace the tasks.
+/// Completes a reference. One that predates an update of the data keeps its name, because a change
+/// would replace the tasks.
 fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     if id.is_empty() || name.is_empty() {
         stored.name().clone_into(name);
@@ -80,8 +82,8 @@ fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     *id = stored.id().into();
 }
 
-/// Restores volume and log credentials that were redacted when the caller read the spec. The stored service is looked up by
-/// name, which is safe because services cannot be renamed.
+/// Restores volume and log credentials that were redacted when the caller read the spec. The stored
+/// service is looked up by name, which is safe because services cannot be renamed.
 fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
     if let Some(task) = &mut spec.task {
@@ -189,7 +191,8 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Rejects a static address on a network that is listed twice, because merging the attachments could discard it.
+/// Rejects a static address on a network that is listed twice, because merging the attachments
+/// could discard it.
 fn check_unique_addresses(attachments: &[NetworkAttachmentConfig]) -> Result<(), ApiError> {
     let repeated = attachments.iter().find(|config| {
         config.has_static_address()
@@ -204,7 +207,8 @@ fn check_unique_addresses(attachments: &[NetworkAttachmentConfig]) -> Result<(),
     }
 }
 
-/// Merges attachments to the same network, which SwarmKit accepts, because a task has one address per network.
+/// Merges attachments to the same network, which SwarmKit accepts, because a task has one address
+/// per network.
 fn merge_duplicates(attachments: Vec<NetworkAttachmentConfig>) -> Vec<NetworkAttachmentConfig> {
     let mut merged: Vec<NetworkAttachmentConfig> = Vec::new();
     for mut attachment in attachments {

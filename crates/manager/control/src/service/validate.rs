@@ -32,7 +32,8 @@ const MAX_DURATION_SECS: i64 = 10 * 365 * 24 * 3600;
 /// Maximum count of a generic resource.
 const MAX_GENERIC_RESOURCE_COUNT: i64 = 1_000_000_000;
 
-/// Applies defaults to a spec and validates it. `allow_unrunnable` accepts a spec whose tasks every node rejects.
+/// Applies defaults to a spec and validates it. `allow_unrunnable` accepts a spec whose tasks every
+/// node rejects.
 pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
     name::validate_service(&name).map_err(invalid)?;
@@ -72,7 +73,8 @@ pub fn runnable(spec: &ServiceSpec) -> Result<(), ApiError> {
         .map_err(|error| invalid(format!("service {}: {error}", spec.name())))
 }
 
-/// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are a few kilobytes.
+/// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are
+/// a few kilobytes.
 const MAX_REGISTRY_AUTH_BYTES: usize = 16 << 10;
 
 /// Validates registry credentials to be stored with a service.
@@ -145,7 +147,8 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     volume_policy::check(spec)
 }
 
-/// Rejects a service that joins its own namespaces, and a MAC address that several tasks would have.
+/// Rejects a service that joins its own namespaces, and a MAC address that several tasks would
+/// have.
 fn check_shared_settings(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiError> {
     let access = spec.container().and_then(|container| container.host_access.as_ref());
     if access.is_some_and(|access| access.joined_services().contains(spec.name())) {

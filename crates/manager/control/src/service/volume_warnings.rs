@@ -8,7 +8,8 @@ use swarm_spec::volume::{claim, policy};
 use crate::context::ControlContext;
 use crate::operator;
 
-/// Returns the warnings for a service that was created or updated. `before` is the state that preceded the change.
+/// Returns the warnings for a service that was created or updated. `before` is the state that
+/// preceded the change.
 pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {
     let old = before.get::<Service>(service.id());
     let old_names = old.map(stateful_names).unwrap_or_default();
@@ -66,7 +67,8 @@ fn has_schedule(mount: &Mount) -> bool {
     matches!(policy::backup(&mount.volume_labels), Ok(Some(policy)) if policy.schedule.is_some())
 }
 
-/// Warns about an unmanaged volume that exists only on nodes that the service's constraints exclude.
+/// Warns about an unmanaged volume that exists only on nodes that the service's constraints
+/// exclude.
 fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
     let spec = service.task_spec()?;
     let nodes: Vec<&Node> = view

@@ -1,5 +1,5 @@
-//! Warnings for service specs that are valid but probably unintended. They are returned in the response and never cause
-//! rejection, because nodes and labels may change later.
+//! Warnings for service specs that are valid but probably unintended. They are returned in the
+//! response and never cause rejection, because nodes and labels may change later.
 
 use swarm_api::constraint::Constraint;
 use swarm_api::time::{to_std, to_std_or};
@@ -134,7 +134,8 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
         ));
     }
 
-    // Parse a placeholder constraint only to reuse its label lookup; the value `x` is never compared.
+    // Parse a placeholder constraint only to reuse its label lookup; the value `x` is never
+    // compared.
     let lookup = Constraint::parse(&format!("{spread}!=x")).ok()?;
     if view
         .all::<Node>()
@@ -145,7 +146,8 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
     Some(format!("no node has {spread}: the spread preference currently has no effect"))
 }
 
-/// Warns about a restart limit that is never reached because attempts expire from the window as fast as they occur.
+/// Warns about a restart limit that is never reached because attempts expire from the window as
+/// fast as they occur.
 fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let window = policy.window.as_ref().map(to_std).filter(|w| !w.is_zero())?;
     let delay = to_std_or(policy.delay.as_ref(), defaults::RESTART_DELAY);

@@ -1,4 +1,5 @@
-//! Interface to the process that handles age keys and SOPS files. The files are untrusted, so the daemon does not parse them.
+//! Interface to the process that handles age keys and SOPS files. The files are untrusted, so the
+//! daemon does not parse them.
 
 use futures::future::BoxFuture;
 

@@ -1,4 +1,5 @@
-//! Deploys and rolls back stacks. Both plan against the view of their transaction, so concurrent requests are serialized.
+//! Deploys and rolls back stacks. Both plan against the view of their transaction, so concurrent
+//! requests are serialized.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ pub async fn apply(
     apply_in_phase(context, request, Phase::Deploy).await
 }
 
-/// Like [`apply`], for the copy of the store in a dry run, which precedes the upload of large files.
+/// Like [`apply`], for the copy of the store in a dry run, which precedes the upload of large
+/// files.
 pub async fn simulate(
     context: &ControlContext,
     request: ApplyStackRequest,
@@ -56,7 +58,8 @@ async fn apply_in_phase(
     Ok(ApplyStackResponse { result: Some(result) })
 }
 
-/// Creates the missing versions of the secrets and configs that include their data. Changes no existing object.
+/// Creates the missing versions of the secrets and configs that include their data. Changes no
+/// existing object.
 pub async fn upload(
     context: &ControlContext,
     request: UploadStackFilesRequest,
@@ -256,7 +259,8 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     })
 }
 
-/// Replaces the declared names in a service's secret and config references with the names of the selected versions.
+/// Replaces the declared names in a service's secret and config references with the names of the
+/// selected versions.
 fn with_versions(mut service: Service, secrets: &VersionNames, configs: &VersionNames) -> Service {
     if let Some(container) =
         service.spec.as_mut().and_then(|spec| spec.task.as_mut()?.container.as_mut())
@@ -287,7 +291,8 @@ fn select_version(name: &mut String, versions: &VersionNames) {
     }
 }
 
-/// Creates or updates `services`, each with its source position. If `prune` is set, removes the stack's other services.
+/// Creates or updates `services`, each with its source position. If `prune` is set, removes the
+/// stack's other services.
 fn write_services(
     writer: &mut StackWriter<'_>,
     services: Vec<(Service, &str)>,

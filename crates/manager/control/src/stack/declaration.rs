@@ -24,7 +24,8 @@ pub struct Declared<T> {
     pub is_kept: bool,
 }
 
-/// A stack spec with defaults applied that has passed all validation that does not require the store.
+/// A stack spec with defaults applied that has passed all validation that does not require the
+/// store.
 pub struct DeclaredStack {
     pub name: String,
     pub services: Vec<Declared<Service>>,
@@ -106,7 +107,8 @@ impl DeclaredStack {
         })
     }
 
-    /// Rejects missing external objects and names that belong to another stack. The error lists all of them.
+    /// Rejects missing external objects and names that belong to another stack. The error lists all
+    /// of them.
     pub fn check_names(&self, view: &View) -> Result<(), ApiError> {
         let stack = &self.name;
         let mut errors = Vec::new();
@@ -180,7 +182,8 @@ fn validate_all<T: Stored>(
     Ok(validated)
 }
 
-/// Adds an error for each missing external object, and for each existing object for which `conflict` returns a message.
+/// Adds an error for each missing external object, and for each existing object for which
+/// `conflict` returns a message.
 fn collect_errors<T: Stored>(
     errors: &mut Vec<String>,
     view: &View,

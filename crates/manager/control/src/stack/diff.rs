@@ -12,8 +12,8 @@ use super::file::StackFile;
 use super::manifest::declared_state;
 use crate::operator::restricted_client;
 
-/// Compares two manifests of `stack`. Volume credentials are visible only to admins, and the values of environment
-/// variables only to clients that may change the stack.
+/// Compares two manifests of `stack`. Volume credentials are visible only to admins, and the values
+/// of environment variables only to clients that may change the stack.
 pub fn between_manifests(
     client: Option<&ApiClient>,
     stack: &str,

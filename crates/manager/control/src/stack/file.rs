@@ -20,8 +20,8 @@ pub trait StackFile: SecretOrConfig {
     /// Returns the ID and name in each of the container's references to this kind.
     fn references_mut(container: &mut ContainerSpec) -> Vec<(&mut String, &mut String)>;
 
-    /// Returns whether a container would receive the same file from both objects. If `is_digest` is set, the data of
-    /// `declared` is a SHA-256 digest.
+    /// Returns whether a container would receive the same file from both objects. If `is_digest` is
+    /// set, the data of `declared` is a SHA-256 digest.
     fn has_same_content(&self, declared: &Self, is_digest: bool) -> bool {
         let data = self.annotations_and_data().map_or(&[][..], |(_, data)| data);
         let declared_data = declared.annotations_and_data().map_or(&[][..], |(_, data)| data);

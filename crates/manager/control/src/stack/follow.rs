@@ -12,7 +12,8 @@ use crate::service::warnings::trust_violations;
 /// Index of the new sync ID among the IDs of a request. The objects of a deployment never reach it.
 const SYNC_ID_INDEX: usize = usize::MAX;
 
-/// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since it started.
+/// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since
+/// it started.
 pub fn check_attempt(
     context: &ControlContext,
     view: &View,
@@ -31,7 +32,8 @@ pub fn check_attempt(
     Ok(())
 }
 
-/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on following.
+/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on
+/// following.
 pub(super) fn record_change(
     context: &ControlContext,
     tx: &mut Transaction,
@@ -69,7 +71,8 @@ pub(super) fn record_change(
     }
 }
 
-/// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees its response.
+/// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees
+/// its response.
 fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAttempt {
     let services = crate::operator::ownership::members::<Service>(view, name);
     let violations = services.flat_map(|service| trust_violations(view, service));

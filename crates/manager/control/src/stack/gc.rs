@@ -1,5 +1,6 @@
-//! Garbage-collects the versions of a stack's secrets and configs that can no longer be used. Runs with every deployment
-//! and rollback, so a version that a stopping task still uses is removed by the next one.
+//! Garbage-collects the versions of a stack's secrets and configs that can no longer be used. Runs
+//! with every deployment and rollback, so a version that a stopping task still uses is removed by
+//! the next one.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::in_use;
 use crate::operator::check_readable;
 use crate::operator::ownership::stack_name;
 
-/// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
+/// Removes the managed secrets and configs that no revision, service, service rollback target or
+/// active task references.
 pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
     let view = writer.tx.view().clone();
     let stack = writer.stack;
@@ -52,8 +54,8 @@ fn remove_all<T: Stored>(
     Ok(())
 }
 
-/// Returns the IDs of all secrets and configs that are in use, starting with those of the revisions of `stack`, or of all
-/// stacks if it is `None`.
+/// Returns the IDs of all secrets and configs that are in use, starting with those of the revisions
+/// of `stack`, or of all stacks if it is `None`.
 pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<Item = &'a str> {
     let manifests = view
         .all::<StackManifest>()

@@ -1,5 +1,5 @@
-//! Removes the revisions of a stack together with its last object. Docker clients remove a stack one object at a time, so
-//! this applies to every transaction.
+//! Removes the revisions of a stack together with its last object. Docker clients remove a stack
+//! one object at a time, so this applies to every transaction.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,8 @@ pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns whether a followed stack is empty because of its repository, and not because a user removed it.
+/// Returns whether a followed stack is empty because of its repository, and not because a user
+/// removed it.
 fn awaits_objects(tx: &Transaction, stack: &Stack) -> bool {
     if stack.follow.is_none() {
         return false;

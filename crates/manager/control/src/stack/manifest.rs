@@ -1,4 +1,5 @@
-//! Captures the state of a stack's objects as a manifest. Revisions, rollbacks and diffs all use this one representation.
+//! Captures the state of a stack's objects as a manifest. Revisions, rollbacks and diffs all use
+//! this one representation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use crate::in_use;
 use crate::operator::ownership::{members, stack_name};
 use crate::service::canonical::without_empty_sections;
 
-/// Returns the stack's services and the members that they use, plus the secrets and configs in `declared_files`.
+/// Returns the stack's services and the members that they use, plus the secrets and configs in
+/// `declared_files`.
 pub fn capture<'a>(
     view: &'a View,
     stack: &'a str,
@@ -56,7 +58,8 @@ fn select<'a, T: Stored>(
     objects.into_iter()
 }
 
-/// Returns the part of a service that a revision restores. Restarts, autoscaling and automatic image updates do not affect it.
+/// Returns the part of a service that a revision restores. Restarts, autoscaling and automatic
+/// image updates do not affect it.
 pub fn declared_state(view: &View, service: &Service) -> Service {
     let mut spec = service.spec.clone().unwrap_or_default();
 

@@ -1,4 +1,5 @@
-//! Creates and updates the networks of a stack. A setting that cannot change on an existing network is an error.
+//! Creates and updates the networks of a stack. A setting that cannot change on an existing network
+//! is an error.
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
@@ -47,7 +48,8 @@ pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), 
     Ok(())
 }
 
-/// Restores the network of an earlier revision. An existing network keeps its subnets, because they can only expand.
+/// Restores the network of an earlier revision. An existing network keeps its subnets, because they
+/// can only expand.
 pub fn restore(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), ApiError> {
     let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
     if let Some(stored) = writer.tx.view().by_name::<Network>(name)
@@ -62,7 +64,8 @@ pub fn restore(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<()
     apply(writer, spec)
 }
 
-/// Copies the settings of `current` that already satisfy `spec` although they are written differently.
+/// Copies the settings of `current` that already satisfy `spec` although they are written
+/// differently.
 fn keep_equivalent_settings(spec: &mut NetworkSpec, current: &NetworkSpec) {
     if spec.ipam.is_empty() {
         spec.ipam.clone_from(&current.ipam);

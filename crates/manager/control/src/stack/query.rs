@@ -108,7 +108,8 @@ pub fn require_stack(view: &View, stack: &str) -> Result<(), ApiError> {
     Err(ApiError::NotFound(format!("stack {stack} not found")))
 }
 
-/// Captures the current objects, which include the secrets and configs that the latest revision declares.
+/// Captures the current objects, which include the secrets and configs that the latest revision
+/// declares.
 pub fn current_manifest(view: &View, stack: &str) -> StackManifest {
     let latest = view.by_name::<Stack>(stack).and_then(|s| revision::latest_manifest(view, s));
     manifest::capture(view, stack, latest.into_iter().flat_map(StackManifest::file_ids))

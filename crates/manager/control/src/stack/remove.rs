@@ -1,4 +1,5 @@
-//! Removes a stack in one transaction. Tasks retain their networks, secrets and configs until they have stopped.
+//! Removes a stack in one transaction. Tasks retain their networks, secrets and configs until they
+//! have stopped.
 
 use swarm_access::error::ApiError;
 use swarm_api::natural_sort::natural_cmp;
@@ -12,7 +13,8 @@ use crate::operator::ownership::members;
 use crate::stack::history;
 use crate::{network, operator, secret_config, service};
 
-/// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the stack is retained.
+/// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the
+/// stack is retained.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveStackRequest,

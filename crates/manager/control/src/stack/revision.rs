@@ -25,8 +25,9 @@ pub struct Origin {
     pub commit: String,
 }
 
-/// Records the stack's state as a revision unless it equals the latest, and garbage-collects the objects of evicted
-/// revisions. `before` is the state at the start of the transaction. Returns the latest revision number.
+/// Records the stack's state as a revision unless it equals the latest, and garbage-collects the
+/// objects of evicted revisions. `before` is the state at the start of the transaction. Returns the
+/// latest revision number.
 pub fn record(
     writer: &mut StackWriter<'_>,
     before: &View,
@@ -38,7 +39,8 @@ pub fn record(
     let mut stack = stored.cloned().unwrap_or_else(|| new_stack(writer.new_id(), writer.stack));
 
     if stack.revisions.is_empty() {
-        // Record the state of a stack that existed only as labels, so that its first deployment can be rolled back.
+        // Record the state of a stack that existed only as labels, so that its first deployment can
+        // be rolled back.
         let mut adopted = manifest::capture(before, writer.stack, std::iter::empty());
         if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
             adopted.id = writer.new_id();

@@ -1,5 +1,6 @@
-//! Rotates secrets and configs. Stored data is immutable, so new data is stored as a new version (`NAME-2`, `NAME-3`, ...).
-//! Services switch to it through a regular update, which can be rolled back.
+//! Rotates secrets and configs. Stored data is immutable, so new data is stored as a new version
+//! (`NAME-2`, `NAME-3`, ...). Services switch to it through a regular update, which can be rolled
+//! back.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,8 @@ pub enum Phase {
     Deploy,
 }
 
-/// Selects the version that has the declared data for each object, and creates the versions that do not exist.
+/// Selects the version that has the declared data for each object, and creates the versions that do
+/// not exist.
 pub fn apply<T: StackFile>(
     writer: &mut StackWriter<'_>,
     declarations: &[Declared<T>],
@@ -124,7 +126,8 @@ fn create_version<T: StackFile>(
     Ok((id, name))
 }
 
-/// Returns whether the stack uses `stored`, and containers would receive it as `declared` specifies.
+/// Returns whether the stack uses `stored`, and containers would receive it as `declared`
+/// specifies.
 fn is_current<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
     current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id().as_str()))
         && stored.template_driver() == declared.template_driver()
@@ -138,7 +141,8 @@ fn no_current_version<T: Stored>(name: &str) -> ApiError {
     ))
 }
 
-/// Restores the labels of the versions that an earlier revision used. Fails if a version has been removed.
+/// Restores the labels of the versions that an earlier revision used. Fails if a version has been
+/// removed.
 pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Result<(), ApiError> {
     let view = writer.tx.view().clone();
     for file in files {
@@ -149,8 +153,8 @@ pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Resul
     Ok(())
 }
 
-/// Fails if a secret or config that `services` reference has been removed. A new object with the same name is not a
-/// substitute, because the author of the revision may not be allowed to use it.
+/// Fails if a secret or config that `services` reference has been removed. A new object with the
+/// same name is not a substitute, because the author of the revision may not be allowed to use it.
 pub fn check_references(view: &View, services: &[Service]) -> Result<(), ApiError> {
     for container in services.iter().filter_map(|service| service.spec.as_ref()?.container()) {
         for secret in &container.secrets {

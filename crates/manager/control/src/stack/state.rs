@@ -1,4 +1,5 @@
-//! Identifies the state of a stack, so that a client can apply a change only if the stack is unchanged since its dry run.
+//! Identifies the state of a stack, so that a client can apply a change only if the stack is
+//! unchanged since its dry run.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -22,8 +23,9 @@ pub fn check(view: &View, stack: &str, expected: &str) -> Result<String, ApiErro
     )))
 }
 
-/// Hashes what an operator of the stack can read, because the hash would let a client test guesses of other values. A change to
-/// such a value creates a new object or a new spec version. Object versions are unsuitable, because status updates change them.
+/// Hashes what an operator of the stack can read, because the hash would let a client test guesses
+/// of other values. A change to such a value creates a new object or a new spec version. Object
+/// versions are unsuitable, because status updates change them.
 fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
 

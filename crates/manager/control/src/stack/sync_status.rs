@@ -61,7 +61,8 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
     }
 }
 
-/// Stores the details of `transition` and returns the new state, or `None` if the status is not affected.
+/// Stores the details of `transition` and returns the new state, or `None` if the status is not
+/// affected.
 fn record(
     status: &mut FollowStatus,
     transition: Transition<'_>,

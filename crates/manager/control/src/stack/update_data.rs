@@ -1,5 +1,6 @@
-//! Replaces the data of a secret or config. The new version takes over the name, so that every lookup by name finds it. The
-//! replaced version is renamed and keeps its ID, by which running tasks and rollbacks refer to it.
+//! Replaces the data of a secret or config. The new version takes over the name, so that every
+//! lookup by name finds it. The replaced version is renamed and keeps its ID, by which running
+//! tasks and rollbacks refer to it.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,8 @@ use crate::operator::ownership::{members, stack_name};
 use crate::secret_config;
 use crate::service::declarative::ServiceApplier;
 
-/// Stores `data` under the name of `reference`, and updates the services that use other data of that name. `stack` is the
-/// stack that the object belonged to when the request was authorized.
+/// Stores `data` under the name of `reference`, and updates the services that use other data of
+/// that name. `stack` is the stack that the object belonged to when the request was authorized.
 pub async fn update_data<T: StackFile>(
     context: &ControlContext,
     reference: &str,
@@ -53,7 +54,8 @@ pub async fn update_data<T: StackFile>(
     }
 }
 
-/// Returns the version that has the name to which `reference` belongs. If a deployment has removed it, returns the newest.
+/// Returns the version that has the name to which `reference` belongs. If a deployment has removed
+/// it, returns the newest.
 pub fn current_version<'v, T: StackFile>(
     view: &'v View,
     reference: &str,
@@ -74,7 +76,8 @@ pub fn current_version<'v, T: StackFile>(
     }
 }
 
-/// Removes a secret or config. If `reference` is its name, also removes the unused versions that updates have replaced.
+/// Removes a secret or config. If `reference` is its name, also removes the unused versions that
+/// updates have replaced.
 pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let view = tx.view().clone();
     secret_config::remove_one::<T>(tx, reference)?;
@@ -187,7 +190,8 @@ fn take_name<T: StackFile>(tx: &mut Transaction, new: T, versions: &[&T]) -> Res
     secret_config::create_one(tx, new)
 }
 
-/// Returns the desired state of `service`, in which the references to `stale` versions point to `id`.
+/// Returns the desired state of `service`, in which the references to `stale` versions point to
+/// `id`.
 fn retarget<T: StackFile>(
     before: &View,
     service: &Service,
@@ -213,7 +217,8 @@ fn retarget<T: StackFile>(
     Service { spec, ..Service::default() }
 }
 
-/// Records a revision in each of `stacks` that has a history, so that `stack rollback` restores the replaced data.
+/// Records a revision in each of `stacks` that has a history, so that `stack rollback` restores the
+/// replaced data.
 fn record(
     context: &ControlContext,
     tx: &mut Transaction,
@@ -253,7 +258,8 @@ fn record(
     Ok(())
 }
 
-/// Removes the `versions` that no revision, service, service history or active task references, except for `current`.
+/// Removes the `versions` that no revision, service, service history or active task references,
+/// except for `current`.
 fn remove_unused<T: StackFile>(
     tx: &mut Transaction,
     versions: &[&T],

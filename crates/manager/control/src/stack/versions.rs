@@ -1,12 +1,13 @@
-//! Version names for configs and secrets. An object declared as `NAME` is stored as `NAME`, `NAME-2`, `NAME-3` and so on.
+//! Version names for configs and secrets. An object declared as `NAME` is stored as `NAME`,
+//! `NAME-2`, `NAME-3` and so on.
 
 use std::collections::BTreeSet;
 
 /// Maximum length of a secret or config name in bytes.
 const MAX_NAME_LEN: usize = 64;
 
-/// Returns the name of version `number` of `base`. If the name would be too long, `base` is truncated and a checksum is
-/// appended to distinguish names with the same prefix.
+/// Returns the name of version `number` of `base`. If the name would be too long, `base` is
+/// truncated and a checksum is appended to distinguish names with the same prefix.
 pub fn version_name(base: &str, number: usize) -> String {
     if number == 1 {
         return base.to_owned();
@@ -21,15 +22,16 @@ pub fn version_name(base: &str, number: usize) -> String {
     prefix + &suffix
 }
 
-/// Returns the first unused name for data that an update of `base` replaces: `NAME.old`, `NAME.old-2` and so on.
+/// Returns the first unused name for data that an update of `base` replaces: `NAME.old`,
+/// `NAME.old-2` and so on.
 pub fn replaced_name(base: &str, is_used: impl Fn(&str) -> bool) -> String {
     let base = format!("{base}.old");
     let mut names = (1_usize..).map(|number| version_name(&base, number));
     names.find(|name| name.len() <= MAX_NAME_LEN && !is_used(name)).unwrap_or_default()
 }
 
-/// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the standard library's hasher, which may change
-/// between Rust releases, cannot be used.
+/// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the standard library's
+/// hasher, which may change between Rust releases, cannot be used.
 fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
@@ -55,7 +57,8 @@ impl<'a> DeclaredNames<'a> {
         has_version_name && !self.0.contains(candidate)
     }
 
-    /// Returns the lowest available version number for `base`. There may be gaps because unused versions are removed.
+    /// Returns the lowest available version number for `base`. There may be gaps because unused
+    /// versions are removed.
     pub fn next_unused(&self, base: &str, is_used: impl Fn(&str) -> bool) -> usize {
         let mut number = 1;
         loop {

@@ -8,7 +8,8 @@ use swarm_rpc::AppliedService;
 
 use crate::context::ControlContext;
 
-/// Index of the new revision's manifest among the IDs of a request. A retry finds its revision by this ID.
+/// Index of the new revision's manifest among the IDs of a request. A retry finds its revision by
+/// this ID.
 pub const MANIFEST_ID_INDEX: usize = 0;
 
 /// A transaction on one stack.

@@ -1,4 +1,5 @@
-//! Statuses of large services, which are computed again only after the service, its tasks or its counts have changed.
+//! Statuses of large services, which are computed again only after the service, its tasks or its
+//! counts have changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use super::{service_status, task_counts};
 /// Minimum number of tasks for which a status is cached.
 const MIN_TASKS: u64 = 16;
 
-/// The inputs of a status: the version of the service, its tasks, and its counts, which also depend on the nodes.
+/// The inputs of a status: the version of the service, its tasks, and its counts, which also depend
+/// on the nodes.
 type Inputs = (u64, TaskSummary, ServiceCounts);
 
 /// Statuses by service ID, for the committed views of one store. Clones share the same entries.

@@ -1,4 +1,5 @@
-//! Rollout status: the progress of a service toward its current spec, or of a job toward the end of its latest run.
+//! Rollout status: the progress of a service toward its current spec, or of a job toward the end of
+//! its latest run.
 
 use swarm_api::rollout_status::State;
 use swarm_api::{
@@ -36,7 +37,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         _ if service.canary.as_ref().is_some_and(|canary| canary.promote) => {
             (State::Progressing, String::new())
         }
-        // During an update, the failure action of the service determines the outcome of a task failure.
+        // During an update, the failure action of the service determines the outcome of a task
+        // failure.
         UpdateState::Updating => (State::Progressing, reason),
         UpdateState::RollbackStarted => (State::RollingBack, reason),
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
@@ -54,7 +56,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
     RolloutStatus { state: state.into(), done, total, reason }
 }
 
-/// Returns the state and reason for the latest run of a job. A job without runs has no pending work.
+/// Returns the state and reason for the latest run of a job. A job without runs has no pending
+/// work.
 fn job_state(run: Option<&JobRun>) -> (State, String) {
     let Some(run) = run else { return (State::Converged, String::new()) };
     match run.state() {

@@ -1,5 +1,6 @@
-//! Connects individual running tasks to attachable networks and disconnects them, for debugging or temporary access. The
-//! task's node applies the change. Replacement tasks are not connected; add the network to the service spec for that.
+//! Connects individual running tasks to attachable networks and disconnects them, for debugging or
+//! temporary access. The task's node applies the change. Replacement tasks are not connected; add
+//! the network to the service spec for that.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
@@ -96,7 +97,8 @@ pub async fn disconnect(
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
-/// Returns the updated task and the network ID, even if an earlier attempt of the request committed the change.
+/// Returns the updated task and the network ID, even if an earlier attempt of the request committed
+/// the change.
 fn load_result(
     context: &ControlContext,
     committed: Option<(String, String)>,

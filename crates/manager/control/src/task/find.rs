@@ -6,7 +6,8 @@ use swarm_api::object::Stored;
 use swarm_api::{Node, Service, Task};
 use swarm_raft_store::{ResolveError, View};
 
-/// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as `web.1`).
+/// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as
+/// `web.1`).
 pub fn service_or_task<'v>(
     view: &'v View,
     reference: &str,
@@ -55,7 +56,8 @@ fn is_in_slot(view: &View, task: &Task, slot: &str) -> bool {
     }
 }
 
-/// Returns whether `hostname` refers to the task's node. A node that reports another node's hostname does not own it.
+/// Returns whether `hostname` refers to the task's node. A node that reports another node's
+/// hostname does not own it.
 fn owns_hostname(view: &View, task: &Task, hostname: &str) -> bool {
     view.node_of(task).is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
 }

@@ -35,7 +35,8 @@ const ATTACKER: &str = "attacker0id";
 const NODES: [(&str, &str, &str); 3] =
     [(ATTACKER, "w2", "192.0.2.3"), (MANAGER, "m1", "192.0.2.1"), (VICTIM, "w1", "192.0.2.2")];
 
-/// Three registered nodes, each with a running task of the global service `web` on the attachable network `app`.
+/// Three registered nodes, each with a running task of the global service `web` on the attachable
+/// network `app`.
 struct Fixture {
     world: World,
     leader: TestDispatcher,
@@ -224,7 +225,8 @@ async fn worker_cannot_claim_node_name_or_id() {
 #[tokio::test(start_paused = true)]
 async fn worker_cannot_exhaust_or_expand_network() {
     let fixture = Fixture::new().await;
-    // `fixed` has 29 usable addresses, including one for the node. `app` has 254 and can be expanded.
+    // `fixed` has 29 usable addresses, including one for the node. `app` has 254 and can be
+    // expanded.
     for (network, limit) in [("fixed", 14), ("app", 127)] {
         let many_attachments =
             || (0..600).map(|number| container_attachment(number, "c", network)).collect();

@@ -1,5 +1,5 @@
-//! Resolves and authorizes the volume of a request, and adopts plain volumes. ID prefixes are not accepted, because they could
-//! also be the names of unmanaged volumes.
+//! Resolves and authorizes the volume of a request, and adopts plain volumes. ID prefixes are not
+//! accepted, because they could also be the names of unmanaged volumes.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
@@ -16,7 +16,8 @@ use crate::operator;
 /// Position of a new volume among the IDs that a request generates.
 const VOLUME_ID_INDEX: usize = 1;
 
-/// Returns the name of the volume with this ID or name, which need not exist. Fails if the caller may not access it.
+/// Returns the name of the volume with this ID or name, which need not exist. Fails if the caller
+/// may not access it.
 pub fn authorized_name(
     context: &ControlContext,
     view: &View,
@@ -41,7 +42,8 @@ pub fn managed(context: &ControlContext, view: &View, reference: &str) -> Result
     Err(unmanaged(&name, &reason))
 }
 
-/// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the volume.
+/// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the
+/// volume.
 pub fn managed_or_adopted(
     context: &ControlContext,
     view: &View,
@@ -123,7 +125,8 @@ fn may_run_on_several_nodes(view: &View, service: &Service) -> bool {
     view.all::<Node>().filter(|node| meets_constraints(node, spec)).nth(1).is_some()
 }
 
-/// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending deletion.
+/// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending
+/// deletion.
 pub(super) fn is_tracked(view: &View, copy: &LocalVolume) -> bool {
     copy.volume_id().is_some_and(|id| view.get_including_deleted(id).is_some())
 }

@@ -74,7 +74,8 @@ fn start_group(
     Ok(())
 }
 
-/// Rejects a volume that is unavailable, or that would leave tasks behind on its node without their data.
+/// Rejects a volume that is unavailable, or that would leave tasks behind on its node without their
+/// data.
 fn check_source(view: &View, volume: &Volume, services: &[&Service]) -> Result<(), ApiError> {
     let node = operation::copy_node(view, volume)?;
     let name = volume.name();
@@ -106,7 +107,8 @@ pub fn check_destination(node: &Node, services: &[&Service]) -> Result<(), ApiEr
     Err(ApiError::Conflict(format!("node {} {problem}", node.hostname())))
 }
 
-/// Returns the reason that the node could not run a task of the service even if it had no other tasks.
+/// Returns the reason that the node could not run a task of the service even if it had no other
+/// tasks.
 fn unmet_requirement(node: &Node, service: &Service) -> Option<String> {
     if service.is_global() {
         return None;
@@ -129,8 +131,8 @@ fn unmet_requirement(node: &Node, service: &Service) -> Option<String> {
     Some(format!("{problem} of service {}", service.name()))
 }
 
-/// Returns the managed volumes that must be on the same node as the volume `name`, because they share a slot or a task with
-/// it, directly or through another volume.
+/// Returns the managed volumes that must be on the same node as the volume `name`, because they
+/// share a slot or a task with it, directly or through another volume.
 pub fn companions<'v>(
     view: &'v View,
     users: &VolumeUsers<'v>,

@@ -36,7 +36,8 @@ pub fn new(
     }
 }
 
-/// Starts an operation for a user and writes the volume, which may be a new object. Fails if the volume is busy.
+/// Starts an operation for a user and writes the volume, which may be a new object. Fails if the
+/// volume is busy.
 pub fn start(
     tx: &mut Transaction,
     mut volume: Volume,
@@ -57,7 +58,8 @@ pub fn start(
     Ok(())
 }
 
-/// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.
+/// Cancels an automatic verification and schedules it again. Fails if any other operation is in
+/// progress.
 pub fn ensure_idle(volume: &mut Volume, now: UnixTime) -> Result<(), ApiError> {
     let Some(operation) = &volume.operation else { return Ok(()) };
     if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
@@ -89,7 +91,8 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
     Err(ApiError::Conflict(format!("volume {} {problem}", volume.name())))
 }
 
-/// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the operation.
+/// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the
+/// operation.
 pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOperationResponse> {
     let mut volumes: Vec<Volume> = view
         .all::<Volume>()
@@ -105,7 +108,8 @@ pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOpe
     Some(VolumeOperationResponse { volumes, operation_id: id.to_owned() })
 }
 
-/// Returns the response for an operation that this request, or an earlier attempt of it, has committed.
+/// Returns the response for an operation that this request, or an earlier attempt of it, has
+/// committed.
 pub fn respond(
     context: &ControlContext,
     id: &str,

@@ -11,7 +11,8 @@ use swarm_raft_store::View;
 
 use crate::in_use::bound_tasks;
 
-/// Time for which a failed automatic move is reported. A move that is still needed is retried sooner.
+/// Time for which a failed automatic move is reported. A move that is still needed is retried
+/// sooner.
 const FAILED_MOVE_PERIOD: Duration = Duration::from_secs(3600);
 
 pub const VOLUME_UNAVAILABLE: Kind = Kind::new(

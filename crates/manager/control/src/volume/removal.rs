@@ -1,4 +1,5 @@
-//! Removal of managed volumes. The object is retained until the nodes have deleted all of its copies.
+//! Removal of managed volumes. The object is retained until the nodes have deleted all of its
+//! copies.
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;

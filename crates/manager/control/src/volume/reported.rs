@@ -4,7 +4,8 @@ use swarm_api::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
 use swarm_api::time::UnixTime;
 use swarm_api::{Backup, name};
 
-/// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from overflowing.
+/// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from
+/// overflowing.
 pub const MAX_SIZE_BYTES: u64 = 1 << 50;
 /// Length of a backup ID, in hexadecimal digits.
 const BACKUP_ID_LEN: usize = 64;
@@ -19,7 +20,8 @@ pub fn sanitize_error(error: &str) -> String {
     error
 }
 
-/// Limits the fields of a backup that a node reported, including its time to `latest`. Returns `None` if its ID is invalid.
+/// Limits the fields of a backup that a node reported, including its time to `latest`. Returns
+/// `None` if its ID is invalid.
 pub fn sanitize_backup(backup: &Backup, latest: UnixTime) -> Option<Backup> {
     let is_valid = (1..=BACKUP_ID_LEN).contains(&backup.id.len())
         && backup.id.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -10,7 +10,8 @@ use swarm_spec::volume::policy::{self, NodeLoss};
 use crate::in_use::bound_tasks;
 use crate::operator::ownership::{literal_prefix, named_volumes};
 
-/// The services that mount named volumes, at any replica count. Avoids a scan of all services for each name.
+/// The services that mount named volumes, at any replica count. Avoids a scan of all services for
+/// each name.
 pub struct VolumeUsers<'v> {
     by_name: BTreeMap<&'v str, Vec<&'v Service>>,
     /// Services with a template as a volume name, each with the text before the first action.
@@ -84,7 +85,8 @@ fn numbers_in(name: &str) -> Vec<u64> {
     numbers
 }
 
-/// Returns why the tasks of `service` mount the volume `name` without being bound to it, or `None` if they are bound.
+/// Returns why the tasks of `service` mount the volume `name` without being bound to it, or `None`
+/// if they are bound.
 pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
     let mut claims = slot_claims(view, service, name).into_iter().flatten();
     let is_bound = claims.any(|claim| claim.name == name && claim.is_exclusive);

@@ -1,5 +1,6 @@
-//! Optimistic concurrency control for user updates. The cluster also writes to user objects, for example to record
-//! placement and status. Such writes do not invalidate a client's version as long as the spec is unchanged.
+//! Optimistic concurrency control for user updates. The cluster also writes to user objects, for
+//! example to record placement and status. Such writes do not invalidate a client's version as long
+//! as the spec is unchanged.
 
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret, Service, Version};
@@ -26,8 +27,8 @@ macro_rules! impl_updatable {
 impl_updatable!(Cluster, Config, Network, Node, Secret, Service);
 
 impl ControlContext {
-    /// Causes the write of `object` to fail if its spec has changed since the client read `version`. `view` must belong
-    /// to the writing transaction.
+    /// Causes the write of `object` to fail if its spec has changed since the client read
+    /// `version`. `view` must belong to the writing transaction.
     pub fn set_expected_version<T: Updatable>(
         &self,
         view: &View,
@@ -49,13 +50,15 @@ impl ControlContext {
     }
 }
 
-/// Returns whether the spec is unchanged since `base_version`. Returns false if that history is no longer available.
+/// Returns whether the spec is unchanged since `base_version`. Returns false if that history is no
+/// longer available.
 fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version: u64) -> bool {
     if base_version == stored.version() {
         return true;
     }
 
-    // `stored` may include pending writes that are not committed yet, so also compare it with the committed object.
+    // `stored` may include pending writes that are not committed yet, so also compare it with the
+    // committed object.
     let committed = store.view();
     let Some(committed) = committed.get::<T>(stored.id()) else { return false };
     if !committed.has_same_spec(stored) {

@@ -1,5 +1,5 @@
-//! Rejects writes that grow the cluster state while the leader's disk is full. The remaining space is reserved for
-//! removals and essential records.
+//! Rejects writes that grow the cluster state while the leader's disk is full. The remaining space
+//! is reserved for removals and essential records.
 
 use swarm_access::error::ApiError;
 use swarm_api::service_spec::Mode;
@@ -8,8 +8,8 @@ use swarm_raft_store::{Transaction, View};
 
 use crate::context::ControlContext;
 
-/// Permitted growth in bytes. Draining a node or scaling a service to zero slightly enlarges the object but frees much
-/// more space.
+/// Permitted growth in bytes. Draining a node or scaling a service to zero slightly enlarges the
+/// object but frees much more space.
 const GROWTH_ALLOWANCE: usize = 4 << 10;
 
 impl ControlContext {

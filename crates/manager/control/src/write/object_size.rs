@@ -7,8 +7,8 @@ use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret};
 use swarm_raft_store::Transaction;
 
-/// Rejects a transaction that grows a spec beyond the limit. Services are omitted here because they are checked earlier,
-/// before validation, which would be too slow for an oversized spec.
+/// Rejects a transaction that grows a spec beyond the limit. Services are omitted here because they
+/// are checked earlier, before validation, which would be too slow for an oversized spec.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     check_kind(tx, |object: &Network| object.spec.as_ref())?;
     check_kind(tx, |object: &Secret| object.spec.as_ref())?;

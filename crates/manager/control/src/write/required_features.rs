@@ -1,7 +1,7 @@
 //! Rejects settings that nothing would implement, because this manager lacks their feature.
 //!
-//! The list is in the core, because a missing feature cannot name its settings. Objects that already
-//! have such a setting can be removed, and do not affect other writes.
+//! The list is in the core, because a missing feature cannot name its settings. Objects that
+//! already have such a setting can be removed, and do not affect other writes.
 
 use swarm_access::error::ApiError;
 use swarm_api::{Cluster, Service};

@@ -1,5 +1,5 @@
-//! Endpoint assignments for attached containers, which belong to no service. All of a node's containers on one network
-//! share an unnamed endpoint that uses the node ID as its service ID.
+//! Endpoint assignments for attached containers, which belong to no service. All of a node's
+//! containers on one network share an unnamed endpoint that uses the node ID as its service ID.
 
 use std::collections::BTreeMap;
 

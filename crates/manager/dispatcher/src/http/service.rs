@@ -56,7 +56,8 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Returns whether the change of a service can affect the target that a forward authentication address resolves to.
+/// Returns whether the change of a service can affect the target that a forward authentication
+/// address resolves to.
 pub(super) fn reference_may_differ(old: Option<&Service>, new: Option<&Service>) -> bool {
     let Some((old, new)) = old.zip(new) else { return true };
     old.spec != new.spec || effective_routes(old) != effective_routes(new)
@@ -70,7 +71,8 @@ pub(super) fn has_references(assignment: &HttpServiceAssignment) -> bool {
     })
 }
 
-/// Adds the lines of the referenced secret. A missing secret adds no users, so their requests are denied.
+/// Adds the lines of the referenced secret. A missing secret adds no users, so their requests are
+/// denied.
 fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
     if auth.secret.is_empty() {
         return;
@@ -85,7 +87,8 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
 
 /// Returns the ready tasks in the ingress network, ordered by ID.
 pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
-    // The reconciler removes the tasks one commit later. Requests must wait for the next task from now on.
+    // The reconciler removes the tasks one commit later. Requests must wait for the next task from
+    // now on.
     if service.is_sleeping() {
         return Vec::new();
     }
@@ -119,8 +122,9 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     backends
 }
 
-/// Maps the ports that the last update has changed to their previous values, if that update replaces `task`. A port is not
-/// mapped if its routes had different ports, because a route could otherwise expose the port of another.
+/// Maps the ports that the last update has changed to their previous values, if that update
+/// replaces `task`. A port is not mapped if its routes had different ports, because a route could
+/// otherwise expose the port of another.
 fn port_overrides(service: &Service, task: &Task) -> BTreeMap<u32, u32> {
     let is_replaced = task.spec_version == service.previous_spec_version
         && task.spec_version != service.spec_version;

@@ -1,5 +1,5 @@
-//! Connects log subscribers to nodes. One task per subscriber drives its subscription until all logs are read or the
-//! subscriber disconnects.
+//! Connects log subscribers to nodes. One task per subscriber drives its subscription until all
+//! logs are read or the subscriber disconnects.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,9 +22,11 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use super::listener::Listeners;
 use super::subscription::Subscription;
 
-/// Number of batches buffered per subscriber. Each batch is up to 1 MiB and is held in memory while the subscriber is stalled.
+/// Number of batches buffered per subscriber. Each batch is up to 1 MiB and is held in memory while
+/// the subscriber is stalled.
 const BUFFERED_BATCHES: usize = 4;
-/// Maximum number of read errors per message. They are printed as warnings on the subscriber's terminal.
+/// Maximum number of read errors per message. They are printed as warnings on the subscriber's
+/// terminal.
 const MAX_READ_ERRORS: usize = 16;
 /// Maximum length of a read error, in bytes.
 const MAX_READ_ERROR_LEN: usize = 300;
@@ -69,8 +71,9 @@ impl Broker {
         Self { shared, tasks: TaskTracker::new(), cancel }
     }
 
-    /// Subscribes to logs. The channel yields messages and read errors until all logs are read or, in follow mode, until
-    /// the receiver is dropped. Fails if the selector is empty or a reference cannot be resolved.
+    /// Subscribes to logs. The channel yields messages and read errors until all logs are read or,
+    /// in follow mode, until the receiver is dropped. Fails if the selector is empty or a reference
+    /// cannot be resolved.
     pub fn subscribe(
         &self,
         request: SubscribeLogsRequest,
@@ -99,8 +102,8 @@ impl Broker {
             follow,
         };
 
-        // Per-commit work is charged to the subscriber's request budget. When the leader's term ends, the task is
-        // aborted, so that shutdown does not wait for a throttled subscriber.
+        // Per-commit work is charged to the subscriber's request budget. When the leader's term
+        // ends, the task is aborted, so that shutdown does not wait for a throttled subscriber.
         let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
         self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(task));
         Ok(messages)
@@ -119,8 +122,8 @@ impl Broker {
         requests
     }
 
-    /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and the node should stop
-    /// publishing.
+    /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and
+    /// the node should stop publishing.
     pub async fn publish(&self, node_id: &Id<Node>, message: PublishLogsMessage) -> bool {
         let (messages, sink) = {
             let mut state = self.shared.state();
@@ -164,8 +167,8 @@ impl Broker {
     }
 }
 
-/// Truncates a node's read errors and prefixes each with the node name, so that they cannot be mistaken for messages
-/// from a manager or another node.
+/// Truncates a node's read errors and prefixes each with the node name, so that they cannot be
+/// mistaken for messages from a manager or another node.
 fn sanitize_read_errors(
     view: &View,
     node_id: &Id<Node>,
@@ -256,7 +259,8 @@ impl SubscriptionDriver {
                 () = self.sink.closed() => return,
                 () = self.wakeup.notified() => false,
                 () = tokio::time::sleep(POLL_INTERVAL) => false,
-                // Only follow mode picks up new tasks, but every subscription needs the new view to detect down nodes.
+                // Only follow mode picks up new tasks, but every subscription needs the new view to
+                // detect down nodes.
                 commit = self.commits.next() => {
                     if commit.is_err() {
                         self.commits.resync();
@@ -268,8 +272,8 @@ impl SubscriptionDriver {
         }
     }
 
-    /// Advances the subscription, first adding newly selected tasks if `should_discover` is set. Returns new read errors
-    /// and whether the subscription is finished.
+    /// Advances the subscription, first adding newly selected tasks if `should_discover` is set.
+    /// Returns new read errors and whether the subscription is finished.
     fn step(&self, view: &View, should_discover: bool) -> (Vec<String>, bool) {
         let now = Instant::now();
         let mut guard = self.shared.state();

@@ -7,7 +7,8 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_rpc::SubscriptionMessage;
 use tokio::sync::mpsc;
 
-/// Capacity of an agent's request queue. Agents consume requests immediately, so a full queue indicates a stuck agent.
+/// Capacity of an agent's request queue. Agents consume requests immediately, so a full queue
+/// indicates a stuck agent.
 const QUEUE_CAPACITY: usize = 256;
 
 /// Open streams by node ID. A node's new stream replaces its previous one.

@@ -1,4 +1,5 @@
-//! State of one log subscription: the tasks requested from each node, their progress, and read errors.
+//! State of one log subscription: the tasks requested from each node, their progress, and read
+//! errors.
 //!
 //! Pure logic: the caller supplies the current time and delivers the results.
 
@@ -182,7 +183,8 @@ impl Subscription {
         !self.options.follow && self.nodes.values().all(|progress| progress.done)
     }
 
-    /// Handles a node reconnecting. The node has lost its earlier requests, so follow mode repeats them.
+    /// Handles a node reconnecting. The node has lost its earlier requests, so follow mode repeats
+    /// them.
     pub fn on_listener_opened(&mut self, node_id: &Id<Node>, now: Instant) {
         let follow = self.options.follow;
         let Some(progress) = self.nodes.get_mut(node_id) else { return };
@@ -194,8 +196,8 @@ impl Subscription {
         progress.last_activity = now;
     }
 
-    /// Filters `messages` to the tasks requested from `node_id` and overwrites their node and service IDs with trusted
-    /// values. Returns `None` if the node is not part of the subscription.
+    /// Filters `messages` to the tasks requested from `node_id` and overwrites their node and
+    /// service IDs with trusted values. Returns `None` if the node is not part of the subscription.
     pub fn filter_messages(
         &mut self,
         node_id: &Id<Node>,
@@ -300,8 +302,8 @@ fn has_started(task: &Task) -> bool {
     task.state() >= TaskState::Starting && task.state() != TaskState::Rejected
 }
 
-/// Returns the non-terminal tasks of each slot. If none of them has started, also returns the most recent task that ran,
-/// because its logs show why it exited.
+/// Returns the non-terminal tasks of each slot. If none of them has started, also returns the most
+/// recent task that ran, because its logs show why it exited.
 fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
     let mut slots: BTreeMap<(u64, Option<&Id<Node>>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {

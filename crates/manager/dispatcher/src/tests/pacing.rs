@@ -1,4 +1,5 @@
-//! Endpoint updates are coalesced while a large service starts, except for those that traffic depends on.
+//! Endpoint updates are coalesced while a large service starts, except for those that traffic
+//! depends on.
 
 use futures::FutureExt;
 use swarm_api::assignment::Item;
@@ -11,7 +12,8 @@ const TASKS: usize = 200;
 /// Time between two status reports, in seconds. The interval between updates is 16 times as long.
 const STEP: f64 = 0.01;
 
-/// A service whose tasks are assigned but not started, and the assignments stream of one of its nodes.
+/// A service whose tasks are assigned but not started, and the assignments stream of one of its
+/// nodes.
 struct Rollout {
     world: World,
     tasks: Vec<String>,
@@ -35,7 +37,8 @@ impl Rollout {
         Self { world, tasks, stream, _agent: agent, _leader: leader }
     }
 
-    /// Reports a task's state, and returns the number of ready backends in each update that follows within [`STEP`].
+    /// Reports a task's state, and returns the number of ready backends in each update that follows
+    /// within [`STEP`].
     async fn report(&mut self, task: usize, state: TaskState) -> Vec<usize> {
         self.world.report_state(&self.tasks[task], state);
         self.updates_within(STEP).await

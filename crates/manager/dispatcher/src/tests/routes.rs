@@ -1,4 +1,5 @@
-//! The assignments of the HTTP proxy reach only the nodes that run it, and follow the objects that they refer to.
+//! The assignments of the HTTP proxy reach only the nodes that run it, and follow the objects that
+//! they refer to.
 
 use std::collections::BTreeSet;
 

@@ -131,7 +131,8 @@ async fn session_opens_before_node_is_marked_ready() {
     let had_session: Arc<Mutex<Vec<bool>>> = Arc::default();
     let (dispatcher, recorded, time) =
         (Arc::clone(&dispatcher_cell), Arc::clone(&had_session), clock());
-    // Each store write reads the clock first, so this clock records whether the session exists at the time of the write.
+    // Each store write reads the clock first, so this clock records whether the session exists at
+    // the time of the write.
     let probe_clock = Clock::new(move || {
         let has_session = dispatcher.get().map(|d| d.shared.sessions.contains(Id::new("a")));
         recorded.lock().extend(has_session);

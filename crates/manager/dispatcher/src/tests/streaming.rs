@@ -1,4 +1,5 @@
-//! The assignments stream: incremental updates must add up to the complete set and reach only affected nodes.
+//! The assignments stream: incremental updates must add up to the complete set and reach only
+//! affected nodes.
 
 use std::collections::BTreeMap;
 
@@ -198,7 +199,8 @@ async fn slow_agent_converges_with_fewer_messages() {
     assert_eq!(AssignmentTable::normalize(&table.items), AssignmentTable::normalize(&expected));
 }
 
-/// Simulates the assignments streams of all nodes: applies each store commit to the nodes' tables, as the dispatcher does.
+/// Simulates the assignments streams of all nodes: applies each store commit to the nodes' tables,
+/// as the dispatcher does.
 struct SimulatedAgents {
     events: Subscription,
     cache: AssignmentCache,

@@ -1,4 +1,5 @@
-//! The traffic of the current step of a canary release, per node so that one node's reports can be set aside.
+//! The traffic of the current step of a canary release, per node so that one node's reports can be
+//! set aside.
 
 use std::collections::HashMap;
 
@@ -8,7 +9,8 @@ use swarm_api::{HttpTraffic, Node, Service};
 
 use super::counts::TrafficCounts;
 
-/// Number of requests per node and version after which reports are ignored, so that the sum of all nodes cannot saturate.
+/// Number of requests per node and version after which reports are ignored, so that the sum of all
+/// nodes cannot saturate.
 const MAX_REQUESTS: u64 = 1 << 40;
 
 /// Identifies one measurement. A step that is resumed after a pause is measured again.
@@ -49,10 +51,12 @@ impl CanaryRecord {
             *self = CanaryRecord { step, ..CanaryRecord::default() };
         }
 
-        // The late reports of a superseded canary version must not make the stable version look worse.
+        // The late reports of a superseded canary version must not make the stable version look
+        // worse.
         let is_stable = entry.spec_version <= service.previous_spec_version;
         let is_canary = entry.spec_version == service.spec_version;
-        // Requests from before the first canary task would compare the versions in different periods.
+        // Requests from before the first canary task would compare the versions in different
+        // periods.
         let is_split = service.canary.as_ref().is_some_and(|state| state.percent > 0);
         if step.is_none() || !is_split || !(is_canary || is_stable) {
             return;

@@ -20,7 +20,8 @@ impl Default for TrafficCounts {
 }
 
 impl TrafficCounts {
-    /// Largest request count of one report entry. A larger one could saturate the sums, which would then never change.
+    /// Largest request count of one report entry. A larger one could saturate the sums, which would
+    /// then never change.
     const MAX_REPORTED_REQUESTS: u64 = u32::MAX as u64;
 
     /// Converts a report entry, and reduces the values that contradict its request count.

@@ -8,7 +8,8 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns a store with the proxy nodes `a` and `b`, the node `other`, the routed service `web` and the service `db`.
+/// Returns a store with the proxy nodes `a` and `b`, the node `other`, the routed service `web` and
+/// the service `db`.
 async fn store() -> Store {
     let store = Store::standalone();
     let result = store.transact(UnixTime::EPOCH, |tx| {

@@ -1,5 +1,5 @@
-//! Multi-resolution usage history of a node or service for the last day. Recent samples have full resolution, and older
-//! ones are averaged.
+//! Multi-resolution usage history of a node or service for the last day. Recent samples have full
+//! resolution, and older ones are averaged.
 
 use std::collections::VecDeque;
 
@@ -9,8 +9,8 @@ use swarm_rpc::UsageSample;
 
 /// Number of values per sample.
 const VALUE_COUNT: usize = 6;
-/// Downsampling factor and capacity of each level. With 5 s samples, the levels hold 10 minutes at 5 s, 3 hours at 1
-/// minute, and 1 day at 10 minutes.
+/// Downsampling factor and capacity of each level. With 5 s samples, the levels hold 10 minutes at
+/// 5 s, 3 hours at 1 minute, and 1 day at 10 minutes.
 const LEVELS: [(usize, usize); 3] = [(1, 120), (12, 180), (10, 144)];
 
 /// A sample packed into 28 bytes, with about seven significant digits per value.
@@ -128,7 +128,8 @@ impl History {
 mod tests {
     use super::*;
 
-    /// Builds a history of `count` samples, five seconds apart, with the sequence number as memory usage.
+    /// Builds a history of `count` samples, five seconds apart, with the sequence number as memory
+    /// usage.
     fn history(count: i64) -> History {
         let mut history = History::default();
         for number in 1..=count {

@@ -1,7 +1,8 @@
 //! Server certificates for a node's API, UI and metrics ports.
 //!
-//! Clients trust every name in these certificates. A worker therefore receives only names that the managers have
-//! verified: its join hostname and its source address. It never receives a manager's name or address.
+//! Clients trust every name in these certificates. A worker therefore receives only names that the
+//! managers have verified: its join hostname and its source address. It never receives a manager's
+//! name or address.
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -18,7 +19,8 @@ use super::signer::Signer;
 /// Maximum number of names and addresses per certificate.
 const MAX_NAMES: usize = 64;
 
-/// Signs a certificate for node `node_id`, which connects from `remote_ip`. Disallowed names are omitted.
+/// Signs a certificate for node `node_id`, which connects from `remote_ip`. Disallowed names are
+/// omitted.
 pub fn issue(
     view: &View,
     node_id: &str,
@@ -58,7 +60,8 @@ fn is_name_allowed(view: &View, node: &Node, remote_ip: Option<IpAddr>, name: &s
     is_verified && !managers.any(|manager| is_reachable_at(manager, name, address))
 }
 
-/// Returns whether clients may use `name` to reach the manager. `address` is the parsed `name` if it is an IP address.
+/// Returns whether clients may use `name` to reach the manager. `address` is the parsed `name` if
+/// it is an IP address.
 fn is_reachable_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
     let mut names = configured.map(String::as_str).chain([manager.hostname()]);

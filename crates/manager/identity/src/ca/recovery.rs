@@ -1,9 +1,9 @@
-//! Replaces the expired certificate of a member node that proves possession of its key. Only the latest certificate
-//! recorded for the node is accepted, because backups may contain older keys.
+//! Replaces the expired certificate of a member node that proves possession of its key. Only the
+//! latest certificate recorded for the node is accepted, because backups may contain older keys.
 //!
-//! Every manager serves this from its local view, because managers cannot elect a leader if all of their certificates
-//! have expired. A lagging manager may issue a certificate to a recently removed node; the other managers still reject
-//! that node.
+//! Every manager serves this from its local view, because managers cannot elect a leader if all of
+//! their certificates have expired. A lagging manager may issue a certificate to a recently removed
+//! node; the other managers still reject that node.
 
 use swarm_access::authorize::is_removed;
 use swarm_access::error::ApiError;

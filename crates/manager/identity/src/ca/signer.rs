@@ -1,5 +1,5 @@
-//! Certificate signing. During a root CA rotation, the new root CA signs and its cross-signed certificate is appended to
-//! the chain.
+//! Certificate signing. During a root CA rotation, the new root CA signs and its cross-signed
+//! certificate is appended to the chain.
 
 use std::time::{Duration, SystemTime};
 
@@ -48,8 +48,8 @@ impl<'a> Signer<'a> {
         Ok(leaf + self.cross_signed_pem)
     }
 
-    /// Signs a server certificate for a node's Docker API port. Returns the PEM chain, including cross-signed
-    /// certificates for previous root CAs.
+    /// Signs a server certificate for a node's Docker API port. Returns the PEM chain, including
+    /// cross-signed certificates for previous root CAs.
     pub fn sign_for_api(
         &self,
         csr_der: &[u8],

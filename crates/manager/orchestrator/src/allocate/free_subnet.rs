@@ -1,5 +1,5 @@
-//! Search for free subnets. A subnet is free if it overlaps no allocated or requested subnet and no host route on any
-//! node. Containers could not reach destinations shadowed by their own subnet.
+//! Search for free subnets. A subnet is free if it overlaps no allocated or requested subnet and no
+//! host route on any node. Containers could not reach destinations shadowed by their own subnet.
 
 use std::net::Ipv4Addr;
 
@@ -16,8 +16,9 @@ const MAX_LISTED_ROUTES: usize = 3;
 /// Address ranges that no new subnet may overlap.
 pub(crate) struct UsedRanges {
     subnets: Vec<Ipv4Net>,
-    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave no subnets. Instead,
-    /// allocation starts from the top of the pool, where real hosts are least likely to be.
+    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave
+    /// no subnets. Instead, allocation starts from the top of the pool, where real hosts are least
+    /// likely to be.
     catch_all_routes: Vec<Ipv4Net>,
 }
 
@@ -29,13 +30,14 @@ impl UsedRanges {
         Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_all_routes }
     }
 
-    /// Like [`Self::new`], but allows subnets that overlap host routes and allocates them from the top of `pools`.
-    /// Needed if a VPN covers the pools with a few smaller routes.
+    /// Like [`Self::new`], but allows subnets that overlap host routes and allocates them from the
+    /// top of `pools`. Needed if a VPN covers the pools with a few smaller routes.
     pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
         Self { subnets: claimed_ranges(pass).collect(), catch_all_routes: pools.to_vec() }
     }
 
-    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a catch-all route covers the pool.
+    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a
+    /// catch-all route covers the pool.
     pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
         let prefix_len = prefix_len.max(pool.prefix_len());
         let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);

@@ -1,4 +1,5 @@
-//! IPv6 subnet allocation. Each IPv6-enabled network without an explicit subnet gets a /64 from the cluster's pool.
+//! IPv6 subnet allocation. Each IPv6-enabled network without an explicit subnet gets a /64 from the
+//! cluster's pool.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -13,7 +14,8 @@ use crate::pass::Pass;
 /// Prefix length of allocated subnets.
 pub(crate) const PREFIX_LEN: u8 = 64;
 
-/// Returns the requested subnet and gateway, defaulting to a free subnet from the pool and its first address.
+/// Returns the requested subnet and gateway, defaulting to a free subnet from the pool and its
+/// first address.
 pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6Net, Ipv6Addr)> {
     let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
     for config in ipam {
@@ -30,7 +32,8 @@ fn first_host(subnet: Ipv6Net) -> Ipv6Addr {
     Ipv6Addr::from_bits(subnet.network().to_bits() | 1)
 }
 
-/// Returns the configured IPv6 pool, or a unique local prefix (RFC 4193) derived from the random cluster ID.
+/// Returns the configured IPv6 pool, or a unique local prefix (RFC 4193) derived from the random
+/// cluster ID.
 pub(crate) fn ipv6_pool(pass: &Pass<'_>) -> Ipv6Net {
     let configured = configured_pools(pass).into_iter().find_map(|pool| match pool {
         IpNet::V6(pool) => Some(pool),

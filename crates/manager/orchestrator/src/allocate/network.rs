@@ -1,4 +1,5 @@
-//! Allocation of VXLAN IDs, subnets and gateways. Removed networks are deleted once their last address is released.
+//! Allocation of VXLAN IDs, subnets and gateways. Removed networks are deleted once their last
+//! address is released.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,8 +18,8 @@ const FIRST_VNI: u32 = 4096;
 /// Highest 24-bit VXLAN ID.
 const LAST_VNI: u32 = (1 << 24) - 1;
 
-/// Allocates missing VXLAN IDs, subnets and gateways, starting with the ingress network. Subnets added to a spec are
-/// applied without changing the gateway.
+/// Allocates missing VXLAN IDs, subnets and gateways, starting with the ingress network. Subnets
+/// added to a spec are applied without changing the gateway.
 pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     let mut pending: Vec<Network> =
         pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
@@ -96,8 +97,8 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
     }
 }
 
-/// Returns the first free VXLAN ID, probing linearly from a hash of the network ID. This avoids immediately reusing the
-/// ID of a removed network that nodes may still be tearing down.
+/// Returns the first free VXLAN ID, probing linearly from a hash of the network ID. This avoids
+/// immediately reusing the ID of a removed network that nodes may still be tearing down.
 fn find_free_vni(pass: &Pass<'_>, network_id: &Id<Network>) -> Option<u32> {
     let used: BTreeSet<u32> = pass.networks_with_removed().map(|n| n.vni).collect();
     let count = u64::from(LAST_VNI - FIRST_VNI + 1);

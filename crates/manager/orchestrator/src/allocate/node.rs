@@ -1,4 +1,5 @@
-//! Node attachments. A node has an address in the ingress network and in every network used by its tasks or attached containers.
+//! Node attachments. A node has an address in the ingress network and in every network used by its
+//! tasks or attached containers.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use super::pool::IpPools;
 use crate::pass::Pass;
 use crate::slot::ingress_network;
 
-/// Allocates the node's missing attachments and releases unused ones. Failures are retried by the next pass over the
-/// node; dependent tasks report their own errors.
+/// Allocates the node's missing attachments and releases unused ones. Failures are retried by the
+/// next pass over the node; dependent tasks report their own errors.
 pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, node_id: &Id<Node>) {
     let Some(node) = pass.node(node_id) else { return };
 

@@ -1,5 +1,5 @@
-//! Per-network IP allocation within one pass. Task and node addresses are allocated upward from the bottom of the range,
-//! and virtual IPs downward from the top.
+//! Per-network IP allocation within one pass. Task and node addresses are allocated upward from the
+//! bottom of the range, and virtual IPs downward from the top.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -32,8 +32,8 @@ pub(crate) struct IpPool {
     ranges: Vec<RangeInclusive<u32>>,
     /// Gateways and other reserved addresses, which are never allocated.
     reserved: HashSet<u32>,
-    /// Addresses in use or recently released. Released addresses are reused last, because DNS records and connections
-    /// may still refer to them.
+    /// Addresses in use or recently released. Released addresses are reused last, because DNS
+    /// records and connections may still refer to them.
     usage: Arc<AddressRefs>,
     /// Number of addresses already scanned from the bottom and from the top of the ranges.
     scanned_from_bottom: u64,
@@ -79,7 +79,8 @@ impl IpPools {
         self.allocate_with(pass, network_id, IpPool::next_from_top)
     }
 
-    /// Allocates a specific address. Fails if it is outside the network's subnets or already in use.
+    /// Allocates a specific address. Fails if it is outside the network's subnets or already in
+    /// use.
     pub(crate) fn claim(
         &mut self,
         pass: &Pass<'_>,
@@ -108,7 +109,8 @@ impl IpPools {
         Ok(())
     }
 
-    /// Returns the number of objects that hold or reserve an address. Gateways and excluded addresses count as held.
+    /// Returns the number of objects that hold or reserve an address. Gateways and excluded
+    /// addresses count as held.
     pub(crate) fn count_users(
         &mut self,
         pass: &Pass<'_>,
@@ -158,7 +160,8 @@ impl IpPools {
             let network = pass.network(network_id)?;
             let mut pool = IpPool::new(network, self.addresses.get(network_id))?;
             if network.driver().is_lan() {
-                // The nodes' own addresses can be inside the subnet of a LAN and must not be allocated.
+                // The nodes' own addresses can be inside the subnet of a LAN and must not be
+                // allocated.
                 pool.reserved.extend(host_addresses(pass).map(u32::from));
             }
             Some(pool)
@@ -176,7 +179,8 @@ impl IpPools {
             .ok_or_else(|| no_subnet_error(pass, network_name(pass, network_id)))
     }
 
-    /// Allocates the address returned by `select_address`, expanding an exhausted network if possible.
+    /// Allocates the address returned by `select_address`, expanding an exhausted network if
+    /// possible.
     fn allocate_with(
         &mut self,
         pass: &mut Pass<'_>,
@@ -314,7 +318,8 @@ impl IpPool {
     }
 }
 
-/// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP range if any.
+/// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP
+/// range if any.
 fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
     let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
     let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
@@ -324,7 +329,8 @@ fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u3
     first..=last
 }
 
-/// Returns the gateways and reserved addresses. An IPv6 address reserves the IPv4 address embedded in it.
+/// Returns the gateways and reserved addresses. An IPv6 address reserves the IPv4 address embedded
+/// in it.
 fn reserved_addresses(network: &Network, ipam: &[IpamConfig]) -> HashSet<u32> {
     let gateways = [&network.gateway, &network.gateway6];
     let reserved = ipam.iter().flat_map(|config| config.reserved.values());

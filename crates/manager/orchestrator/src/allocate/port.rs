@@ -14,11 +14,11 @@ pub(super) const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30000..=32767;
 /// Protocol and published port number.
 type PortKey = (i32, u32);
 
-/// Returns the service's ports with a published number for each ingress port. A dynamically assigned number is kept
-/// while its port is unchanged.
+/// Returns the service's ports with a published number for each ingress port. A dynamically
+/// assigned number is kept while its port is unchanged.
 ///
-/// Fails if the range is exhausted or another service holds a requested port. The control API rejects such conflicts, so
-/// they occur only if the port was reassigned after validation.
+/// Fails if the range is exhausted or another service holds a requested port. The control API
+/// rejects such conflicts, so they occur only if the port was reassigned after validation.
 pub(crate) fn allocate_ports(
     pass: &Pass<'_>,
     service: &Service,
@@ -60,8 +60,8 @@ pub(crate) fn allocate_ports(
     Ok(ports)
 }
 
-/// Returns the first dynamic port that is used neither by a service nor by a host process on any node. Publishing a host
-/// process's port would intercept its traffic.
+/// Returns the first dynamic port that is used neither by a service nor by a host process on any
+/// node. Publishing a host process's port would intercept its traffic.
 fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<PortKey>) -> Option<u32> {
     let host_ports: BTreeSet<&u32> =
         pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
@@ -82,8 +82,8 @@ fn other_services<'a>(pass: &'a Pass<'_>, service: &Service) -> impl Iterator<It
     pass.all_services().filter(|other| other.id != service.id)
 }
 
-/// Returns a port in `requested` that `service` holds and still requests. Ports that it no longer requests do not
-/// conflict, so two services can swap ports.
+/// Returns a port in `requested` that `service` holds and still requests. Ports that it no longer
+/// requests do not conflict, so two services can swap ports.
 fn find_conflict<'p>(
     service: &Service,
     requested: &BTreeMap<PortKey, Vec<&'p PortConfig>>,
@@ -106,7 +106,8 @@ fn still_requests(service: &Service, held: &PortConfig) -> bool {
     })
 }
 
-/// Returns the ports allocated to or requested by other services. A port in a spec is reserved even before it is allocated.
+/// Returns the ports allocated to or requested by other services. A port in a spec is reserved even
+/// before it is allocated.
 fn used_ports(pass: &Pass<'_>, service: &Service) -> BTreeSet<PortKey> {
     other_services(pass, service)
         .flat_map(|other| other.ports().iter().chain(allocated_ports(other)))

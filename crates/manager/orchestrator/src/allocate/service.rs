@@ -9,8 +9,8 @@ use super::port::allocate_ports;
 use crate::pass::Pass;
 use crate::slot::ingress_network;
 
-/// Reconciles the service's endpoint with its spec. On failure, partial allocations are kept and the service's tasks
-/// remain pending.
+/// Reconciles the service's endpoint with its spec. On failure, partial allocations are kept and
+/// the service's tasks remain pending.
 pub(crate) fn allocate_service(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
@@ -24,7 +24,8 @@ pub(crate) fn allocate_service(
         EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),
     };
-    // LAN traffic bypasses the load balancing rules, and a network that is configured per node has no common subnet.
+    // LAN traffic bypasses the load balancing rules, and a network that is configured per node has
+    // no common subnet.
     network_ids.retain(|id| {
         pass.network(id).is_none_or(|n| !n.driver().is_lan() && !n.is_configured_per_node())
     });
@@ -59,8 +60,8 @@ pub(crate) fn allocate_service(
     result
 }
 
-/// Returns the service's cluster networks, including the ingress network if it publishes ingress ports. Fails if a
-/// network does not exist.
+/// Returns the service's cluster networks, including the ingress network if it publishes ingress
+/// ports. Fails if a network does not exist.
 pub(crate) fn service_networks(
     pass: &Pass<'_>,
     service: &Service,

@@ -1,4 +1,5 @@
-//! Static addresses of tasks. The service reserves its addresses, and successive tasks of the service share them.
+//! Static addresses of tasks. The service reserves its addresses, and successive tasks of the
+//! service share them.
 
 use std::net::IpAddr;
 

@@ -12,11 +12,12 @@ use crate::pass::Pass;
 
 /// Minimum prefix length of a subnet added by expansion.
 const MIN_EXPANSION_PREFIX_LEN: u8 = 16;
-/// Maximum number of addresses in the ingress network, which identifies each node by a 16-bit number. Two values are reserved.
+/// Maximum number of addresses in the ingress network, which identifies each node by a 16-bit
+/// number. Two values are reserved.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
-/// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first node has reported its
-/// host routes.
+/// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first
+/// node has reported its host routes.
 pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
     let mut nodes = pass.all_nodes().peekable();
     nodes.peek().is_none() || nodes.any(|node| node.is_ready() || has_described_itself(node))
@@ -26,7 +27,8 @@ fn has_described_itself(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|description| description.platform.is_some())
 }
 
-/// Returns a free subnet from the cluster's IPv4 pools. `name` is the network name used in warnings.
+/// Returns a free subnet from the cluster's IPv4 pools. `name` is the network name used in
+/// warnings.
 pub(crate) fn find_free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     let (pools, prefix_len) = ipv4_pools(pass);
     select_subnet(pass, name, |used| {
@@ -34,8 +36,8 @@ pub(crate) fn find_free_subnet(pass: &Pass<'_>, name: &str) -> Option<Ipv4Net> {
     })
 }
 
-/// Selects a free subnet with `find`. If host routes cover every candidate, ignores them, because a network that shadows
-/// some routes is preferable to no network.
+/// Selects a free subnet with `find`. If host routes cover every candidate, ignores them, because a
+/// network that shadows some routes is preferable to no network.
 fn select_subnet(
     pass: &Pass<'_>,
     name: &str,
@@ -58,13 +60,14 @@ fn select_subnet(
     Some(subnet)
 }
 
-/// Returns whether the network can be expanded automatically. LAN networks and networks with explicit subnets cannot.
+/// Returns whether the network can be expanded automatically. LAN networks and networks with
+/// explicit subnets cannot.
 pub(crate) fn can_expand(network: &Network) -> bool {
     !network.driver().is_lan() && network.configured_subnets().is_empty()
 }
 
-/// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which keeps the number of
-/// subnets small. Existing subnets and addresses are unchanged.
+/// Adds a subnet to the network. If possible, the new subnet doubles the network's size, which
+/// keeps the number of subnets small. Existing subnets and addresses are unchanged.
 pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &Id<Network>) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
 

@@ -9,8 +9,8 @@ use super::{AllocationError, static_address};
 use crate::pass::Pass;
 use crate::slot::ingress_network;
 
-/// Allocates an address in each of the task's networks and attaches its node where necessary. On failure, the task's
-/// addresses are released.
+/// Allocates an address in each of the task's networks and attaches its node where necessary. On
+/// failure, the task's addresses are released.
 pub(crate) fn attach_task(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,

@@ -26,7 +26,8 @@ pub struct AddressUsage {
     pub pools: Vec<PoolUsage>,
 }
 
-/// Returns the usage of all networks and pools, including the maximum additional demand of `projection`.
+/// Returns the usage of all networks and pools, including the maximum additional demand of
+/// `projection`.
 pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> AddressUsage {
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
@@ -78,7 +79,8 @@ fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> Net
     }
 }
 
-/// Adds one address per additional task and one per node that would be newly attached to the network.
+/// Adds one address per additional task and one per node that would be newly attached to the
+/// network.
 fn add_projection(
     pass: &Pass<'_>,
     (service, replicas): ScaleProjection<'_>,

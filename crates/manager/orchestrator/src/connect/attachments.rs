@@ -1,5 +1,6 @@
-//! Address allocation for standalone containers attached to cluster networks. Each node reports its complete set of
-//! attachments, which is stored in the node object so that the reconciler treats the addresses as used.
+//! Address allocation for standalone containers attached to cluster networks. Each node reports its
+//! complete set of attachments, which is stored in the node object so that the reconciler treats
+//! the addresses as used.
 
 use std::collections::HashMap;
 
@@ -22,7 +23,8 @@ pub struct SyncResult {
 }
 
 impl NetworkConnector {
-    /// Replaces the node's container attachments with `requested` and allocates any missing addresses.
+    /// Replaces the node's container attachments with `requested` and allocates any missing
+    /// addresses.
     pub fn sync_attachments(
         &mut self,
         view: &View,
@@ -83,7 +85,8 @@ fn container_address(
     }
 }
 
-/// Limits the addresses used by a worker's containers, so that a worker cannot exhaust a network or expand it indefinitely.
+/// Limits the addresses used by a worker's containers, so that a worker cannot exhaust a network or
+/// expand it indefinitely.
 struct AddressQuota<'n> {
     /// The node, with only its retained attachments.
     node: &'n Node,
@@ -112,7 +115,8 @@ impl AddressQuota<'_> {
                 return (pool.size() / 2).saturating_sub(used);
             }
 
-            // Keep at least as many addresses free as the containers use. The node may need one too.
+            // Keep at least as many addresses free as the containers use. The node may need one
+            // too.
             let is_attached = node.attachments.iter().any(|a| a.network_id() == network_id);
             pool.free_count().saturating_sub(used + u64::from(!is_attached)) / 2
         });

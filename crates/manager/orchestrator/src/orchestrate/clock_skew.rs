@@ -1,5 +1,6 @@
-//! Corrects task timestamps that were written by a previous leader whose clock was ahead. Delays are measured from these
-//! timestamps and would otherwise be extended by the skew. Timestamps in the future are shifted back once.
+//! Corrects task timestamps that were written by a previous leader whose clock was ahead. Delays
+//! are measured from these timestamps and would otherwise be extended by the skew. Timestamps in
+//! the future are shifted back once.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::slot::status_time;
 /// Allowed skew. A queued pass may read changes committed after its timestamp was taken.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
-/// Shifts future timestamps of the service's tasks back to the present, preserving the intervals between a task's timestamps.
+/// Shifts future timestamps of the service's tasks back to the present, preserving the intervals
+/// between a task's timestamps.
 pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let mut skewed = Vec::new();
     for task in pass.tasks_of_service(service_id) {

@@ -1,7 +1,8 @@
 //! Restarts the services that depend on an updated service with `restart`.
 //!
-//! A restart is a forced update, so it waits for the dependencies and follows the update policy like any other. All direct
-//! and indirect dependents are marked in one pass, and a restart never causes further ones, so there are no loops.
+//! A restart is a forced update, so it waits for the dependencies and follows the update policy
+//! like any other. All direct and indirect dependents are marked in one pass, and a restart never
+//! causes further ones, so there are no loops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use crate::job;
 use crate::pass::Pass;
 use crate::slot::up_to_date::matches_spec;
 
-/// Restarts the dependents of the service once per spec version, when that version starts to replace its tasks.
+/// Restarts the dependents of the service once per spec version, when that version starts to
+/// replace its tasks.
 pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     let version = Some(service.spec_version);
@@ -40,8 +42,8 @@ pub(crate) fn is_dependency_restart(service: &Service) -> bool {
     service.dependency_restart_version == Some(service.spec_version)
 }
 
-/// Returns whether a task of the current update has been allowed to start. An update that fails earlier, such as on a
-/// missing image, leaves the old tasks running and restarts nothing.
+/// Returns whether a task of the current update has been allowed to start. An update that fails
+/// earlier, such as on a missing image, leaves the old tasks running and restarts nothing.
 fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_job() {
         let run = service.latest_run().filter(|run| run.state() == RunState::Active);
@@ -85,15 +87,17 @@ fn find_dependents<'p>(pass: &'p Pass<'_>, root: &Service) -> Vec<&'p Service> {
     dependents
 }
 
-/// A cron job waits for its schedule. Restarting a paused update would roll out the spec that has failed.
+/// A cron job waits for its schedule. Restarting a paused update would roll out the spec that has
+/// failed.
 fn can_restart(service: &Service) -> bool {
     service.schedule().is_none()
         && service.replicas() != Some(0)
         && (!service.is_update_paused() || is_dependency_restart(service))
 }
 
-/// Returns whether the service has a task that no pending update is going to replace. If not, as after a deployment that
-/// changed the service together with its dependency, a restart would be redundant.
+/// Returns whether the service has a task that no pending update is going to replace. If not, as
+/// after a deployment that changed the service together with its dependency, a restart would be
+/// redundant.
 fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
     let mut assigned =
         pass.tasks_of_service(service.id()).filter(|task| task.state() >= TaskState::Assigned);
@@ -104,7 +108,8 @@ fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
     }
 }
 
-/// Replaces the tasks like `service update --force`, but keeps the previous spec, which remains the target of a rollback.
+/// Replaces the tasks like `service update --force`, but keeps the previous spec, which remains the
+/// target of a rollback.
 fn force_update(mut service: Service, dependency: &str, now: UnixTime) -> Service {
     let has_own_update =
         service.update_state() == UpdateState::Updating && !is_dependency_restart(&service);

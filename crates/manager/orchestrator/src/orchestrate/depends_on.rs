@@ -1,5 +1,6 @@
-//! Service dependencies. Tasks wait for the dependency conditions on initial start and before an update replaces
-//! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded.
+//! Service dependencies. Tasks wait for the dependency conditions on initial start and before an
+//! update replaces existing tasks. Restarts do not wait. The wait for a dependency that only orders
+//! startup is bounded.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::time::UnixTime;
@@ -29,15 +30,16 @@ pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> 
     if is_blocked(service) { first_unmet(pass, service) } else { None }
 }
 
-/// Requests a pass at the time when the service stops waiting for the dependencies that only order its startup.
+/// Requests a pass at the time when the service stops waiting for the dependencies that only order
+/// its startup.
 pub(crate) fn request_wakeup(pass: &Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     if let Some(deadline) = ordering_deadline(pass, service).filter(|time| *time > pass.now) {
         wakeup.request_at(deadline);
     }
 }
 
-/// Returns the end of the bounded wait, which begins with the update or with the first task of the current spec. Both
-/// times are stored, so a new leader continues the wait.
+/// Returns the end of the bounded wait, which begins with the update or with the first task of the
+/// current spec. Both times are stored, so a new leader continues the wait.
 fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<UnixTime> {
     if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
         return None;
@@ -113,7 +115,8 @@ fn is_healthy(task: &Task) -> bool {
     task.state() == TaskState::Running && task.should_run()
 }
 
-/// Returns whether an update is still going to replace tasks of the service, which a dependent would then lose again.
+/// Returns whether an update is still going to replace tasks of the service, which a dependent
+/// would then lose again.
 fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_job() || service.is_update_paused() {
         return false;

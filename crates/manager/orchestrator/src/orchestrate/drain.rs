@@ -1,5 +1,5 @@
-//! Node draining. Slots move to other nodes at the service's update parallelism, and the replacement starts first if
-//! possible. Tasks that cannot run on another node are stopped.
+//! Node draining. Slots move to other nodes at the service's update parallelism, and the
+//! replacement starts first if possible. Tasks that cannot run on another node are stopped.
 
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState, UpdateConfig, UpdateOrder};
@@ -12,8 +12,8 @@ use crate::slot::restart_policy::should_restart;
 use crate::slot::serving::AvailabilityGuard;
 use crate::slot::{Slot, is_prepared, may_overlap, self_terminated, tasks_by_slot, update_order};
 
-/// Per-pass limits on moving a service's slots: the remaining parallelism and the tasks that must keep serving. Computed
-/// on first use.
+/// Per-pass limits on moving a service's slots: the remaining parallelism and the tasks that must
+/// keep serving. Computed on first use.
 #[derive(Default)]
 pub(crate) struct DrainBudget {
     remaining_moves: Option<usize>,
@@ -53,15 +53,15 @@ fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     parallelism.saturating_sub(moving)
 }
 
-/// Returns whether the slot's newest task is still starting. A crash-looping task is excluded, because it would block
-/// the other slots indefinitely.
+/// Returns whether the slot's newest task is still starting. A crash-looping task is excluded,
+/// because it would block the other slots indefinitely.
 fn is_moving(tasks: &[&Task]) -> bool {
     let newest = tasks.iter().rev().find(|t| t.should_run() && !t.is_terminal());
     newest.is_some_and(|t| t.state() < TaskState::Running && t.consecutive_failures == 0)
 }
 
-/// Moves a slot off a draining node. `tasks` are all of the slot's tasks and `live` is the active subset. The old task
-/// stops once the replacement is running or, if they cannot overlap, prepared.
+/// Moves a slot off a draining node. `tasks` are all of the slot's tasks and `live` is the active
+/// subset. The old task stops once the replacement is running or, if they cannot overlap, prepared.
 pub(crate) fn drain_slot(
     pass: &mut Pass<'_>,
     service: &Service,

@@ -1,6 +1,6 @@
-//! Constraint enforcer. Evicts tasks from a node that no longer satisfies their requirements because its labels, role or
-//! resources changed. The restart logic then replaces them. Host ports and platforms are not checked, because they
-//! cannot change while a task runs.
+//! Constraint enforcer. Evicts tasks from a node that no longer satisfies their requirements
+//! because its labels, role or resources changed. The restart logic then replaces them. Host ports
+//! and platforms are not checked, because they cannot change while a task runs.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,8 @@ pub(crate) fn evict_ineligible_tasks(
     }
 }
 
-/// Returns whether the task reuses the reservation of its predecessor in the same slot and on the same node.
+/// Returns whether the task reuses the reservation of its predecessor in the same slot and on the
+/// same node.
 fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
     if task.desired_state() != TaskState::Ready {
         return false;
@@ -78,8 +79,9 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
     })
 }
 
-/// Returns whether the node satisfies the task's placement constraints. An outdated task is checked against its own spec
-/// instead of the service's, so that a constraint change moves tasks through a rolling update.
+/// Returns whether the node satisfies the task's placement constraints. An outdated task is checked
+/// against its own spec instead of the service's, so that a constraint change moves tasks through a
+/// rolling update.
 fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
     let service = pass.service(task.service_id()).filter(|s| matches_spec(pass, s, task));
     let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());

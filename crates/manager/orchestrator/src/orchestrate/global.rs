@@ -56,7 +56,8 @@ pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<IdB
         .collect()
 }
 
-/// Returns whether the node should run a task of a global service with this spec, regardless of the state of its last task.
+/// Returns whether the node should run a task of a global service with this spec, regardless of the
+/// state of its last task.
 pub fn should_have_task(node: &Node, spec: &TaskSpec) -> bool {
     node.is_available() && meets_constraints(node, spec)
 }

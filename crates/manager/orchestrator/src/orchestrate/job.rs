@@ -1,5 +1,6 @@
-//! Job orchestration. A job runs once per spec change or on a schedule, and each run has its own slots. This step starts
-//! due runs, fills their slots and records their completion. Failed tasks are handled by the restart step.
+//! Job orchestration. A job runs once per spec change or on a schedule, and each run has its own
+//! slots. This step starts due runs, fills their slots and records their completion. Failed tasks
+//! are handled by the restart step.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -86,8 +87,9 @@ fn late_message(cron: &CronSchedule, due: UnixTime, now: UnixTime, count: u64) -
     }
 }
 
-/// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new tasks can start,
-/// which requires these tasks to have stopped so that the job never runs twice concurrently.
+/// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new
+/// tasks can start, which requires these tasks to have stopped so that the job never runs twice
+/// concurrently.
 fn stop_obsolete_runs(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -176,7 +178,8 @@ fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
     format!("{name}: {reason}")
 }
 
-/// Fills the run's vacant slots up to the concurrency limit, and finishes the run when no work remains.
+/// Fills the run's vacant slots up to the concurrency limit, and finishes the run when no work
+/// remains.
 fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     let progress = RunProgress::new(pass, service, run);
     let vacant: Vec<Slot> = match service.spec.as_ref().and_then(|s| s.mode.as_ref()) {

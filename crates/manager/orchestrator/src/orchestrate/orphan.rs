@@ -9,8 +9,8 @@ use swarm_api::{Node, Service, TaskState};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
-/// Time a node must be down before its tasks are orphaned, which frees their addresses and ports and lets them be deleted. If the
-/// node returns, it is instructed to stop them.
+/// Time a node must be down before its tasks are orphaned, which frees their addresses and ports
+/// and lets them be deleted. If the node returns, it is instructed to stop them.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.

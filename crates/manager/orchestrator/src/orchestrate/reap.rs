@@ -1,4 +1,5 @@
-//! Task reaper. Deletes task history beyond the retention limit, and stopped tasks that are marked for removal.
+//! Task reaper. Deletes task history beyond the retention limit, and stopped tasks that are marked
+//! for removal.
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
@@ -27,7 +28,8 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &Id<Service>
     }
 }
 
-/// Deletes the service's removed tasks and excess history. `service` is `None` if the service was deleted.
+/// Deletes the service's removed tasks and excess history. `service` is `None` if the service was
+/// deleted.
 pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, service: Option<&Service>) {
     let mut to_delete: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service_id)
@@ -51,8 +53,8 @@ pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, service:
     }
 }
 
-/// Returns the number of tasks to retain per slot. Restart attempts within a window are counted from the history, so
-/// `max_attempts` overrides the cluster's limit.
+/// Returns the number of tasks to retain per slot. Restart attempts within a window are counted
+/// from the history, so `max_attempts` overrides the cluster's limit.
 fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     let history = spec.map_or(defaults::TASK_HISTORY, |s| s.task_history_limit);

@@ -1,5 +1,5 @@
-//! Checks that the objects referenced by a previous spec still exist, and that its images are still trusted, before it is
-//! restored. The control API validates incoming specs.
+//! Checks that the objects referenced by a previous spec still exist, and that its images are still
+//! trusted, before it is restored. The control API validates incoming specs.
 
 use swarm_api::{Config, HttpRoute, Secret, Service, ServiceSpec, name};
 
@@ -31,8 +31,8 @@ pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String
     Some(format!("config {} no longer exists", config.config_name))
 }
 
-/// Returns a message for the first image in `spec` that the trust policy rejects. The stable version of a canary release is
-/// exempt, because its tasks are still running.
+/// Returns a message for the first image in `spec` that the trust policy rejects. The stable
+/// version of a canary release is exempt, because its tasks are still running.
 pub(crate) fn find_untrusted(
     pass: &Pass<'_>,
     service: &Service,

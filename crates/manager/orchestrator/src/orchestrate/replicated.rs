@@ -34,16 +34,18 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
         .map(|number| with_must_wait(pass, &by_slot, Slot { number, ..Slot::default() }))
         .collect();
 
-    // Requests are waiting for a woken service, whose previous task may take its whole grace period to stop.
+    // Requests are waiting for a woken service, whose previous task may take its whole grace period
+    // to stop.
     let starts_at_once = service.is_wakeable() && may_overlap(service);
     for (slot, must_wait) in missing {
         create_task(pass, service, &slot, must_wait && !starts_at_once);
     }
 }
 
-/// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first, then slots on the
-/// nodes with the most replicas. Within a node, non-running slots are removed first, then the highest numbers. Managed
-/// volumes take precedence over this order; see [`keep_order`].
+/// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first,
+/// then slots on the nodes with the most replicas. Within a node, non-running slots are removed
+/// first, then the highest numbers. Managed volumes take precedence over this order; see
+/// [`keep_order`].
 fn surplus_task_ids(
     pass: &Pass<'_>,
     service: &Service,

@@ -1,5 +1,6 @@
-//! Restart supervisor. Replaces tasks that terminated or are on a down or draining node, according to their restart
-//! policy. Also starts replacements once their delay has elapsed and the old task has stopped.
+//! Restart supervisor. Replaces tasks that terminated or are on a down or draining node, according
+//! to their restart policy. Also starts replacements once their delay has elapsed and the old task
+//! has stopped.
 
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState};
@@ -35,7 +36,8 @@ pub(crate) fn restart_tasks(pass: &mut Pass<'_>, service: &Service, wakeup: &mut
     }
 }
 
-/// Returns whether the task should run but terminated or is on an unhealthy node, or whether its node was removed.
+/// Returns whether the task should run but terminated or is on an unhealthy node, or whether its
+/// node was removed.
 fn needs_attention(pass: &Pass<'_>, task: &Task) -> bool {
     if task.is_completed_job_task() {
         return false;
@@ -113,8 +115,9 @@ fn is_lost(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     }
 }
 
-/// Returns the task's planned start time if the task failed before that time, while being prepared (for example, on an
-/// image pull). The replacement is deferred until then to avoid a tight restart loop.
+/// Returns the task's planned start time if the task failed before that time, while being prepared
+/// (for example, on an image pull). The replacement is deferred until then to avoid a tight restart
+/// loop.
 fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> Option<UnixTime> {
     let due = task.start_after.as_ref().map(UnixTime::from).filter(|time| *time > pass.now)?;
     let would_spin = exited_unexpectedly(task)
@@ -123,9 +126,9 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> O
     would_spin.then_some(due)
 }
 
-/// Shuts down redundant tasks. A slot keeps at most one target task (on a healthy node and, if possible, up to date) and
-/// at most one task that the target replaces. Any further tasks are left over from canceled drains or superseded
-/// updates.
+/// Shuts down redundant tasks. A slot keeps at most one target task (on a healthy node and, if
+/// possible, up to date) and at most one task that the target replaces. Any further tasks are left
+/// over from canceled drains or superseded updates.
 pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
     for tasks in tasks_by_slot(pass, service.id()).values() {

@@ -1,8 +1,9 @@
-//! Fast path for settled services, which have exactly one up-to-date task on a healthy node in each slot. A pass would
-//! not change them, and this check is much cheaper than a full pass. Most services are settled most of the time.
+//! Fast path for settled services, which have exactly one up-to-date task on a healthy node in each
+//! slot. A pass would not change them, and this check is much cheaper than a full pass. Most
+//! services are settled most of the time.
 //!
-//! Normal task progress (prepared, starting, running) leaves a service settled, so a million tasks starting together do
-//! not trigger a pass for each status report. See `runner`.
+//! Normal task progress (prepared, starting, running) leaves a service settled, so a million tasks
+//! starting together do not trigger a pass for each status report. See `runner`.
 
 use swarm_api::{Service, Task, TaskState};
 
@@ -12,8 +13,8 @@ use crate::slot::node_condition::NodeCondition;
 use crate::slot::replicas;
 use crate::slot::up_to_date::matches_spec;
 
-/// Returns whether the service needs no orchestration until a change other than normal task progress. Its tasks may
-/// still be waiting to be scheduled.
+/// Returns whether the service needs no orchestration until a change other than normal task
+/// progress. Its tasks may still be waiting to be scheduled.
 pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_updating()
         || service.canary.is_some()
@@ -60,7 +61,8 @@ fn awaits_volumes(task: &Task) -> bool {
     task.status.as_ref().is_some_and(|status| status.awaiting_volumes)
 }
 
-/// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.
+/// Compares all fields except the node-reported status. The destructuring is exhaustive so that new
+/// fields cannot be missed.
 fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
     let Task {
         status: _,

@@ -1,7 +1,7 @@
 //! Rolling updates and rollbacks. Outdated slots are replaced in batches.
 //!
-//! All state is in the store: the service's update status, its current and previous specs, and the task timestamps. A
-//! new leader therefore resumes an update where the previous leader stopped.
+//! All state is in the store: the service's update status, its current and previous specs, and the
+//! task timestamps. A new leader therefore resumes an update where the previous leader stopped.
 
 pub(super) mod canary;
 mod outcome;
@@ -55,7 +55,8 @@ struct RollingUpdate<'s> {
     rolling_back: bool,
 }
 
-/// Sets the current spec version on tasks that already match the current spec, so that they are reported as up to date.
+/// Sets the current spec version on tasks that already match the current spec, so that they are
+/// reported as up to date.
 pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
     let adopted: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service.id())
@@ -115,8 +116,8 @@ fn has_outdated_slots(pass: &Pass<'_>, service: &Service) -> bool {
     slots.iter().any(|slot| slot.needs_update || !slot.old_tasks.is_empty())
 }
 
-/// Returns the number of additional slots in which a new task can start while the old one is running. This limit is
-/// needed because many pending tasks may be scheduled simultaneously.
+/// Returns the number of additional slots in which a new task can start while the old one is
+/// running. This limit is needed because many pending tasks may be scheduled simultaneously.
 pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize {
     let Some(status) = service.update_status.as_ref() else { return usize::MAX };
     if !matches!(status.state(), UpdateState::Updating | UpdateState::RollbackStarted) {
@@ -204,9 +205,9 @@ impl<'s> RollingUpdate<'s> {
         last_serving
     }
 
-    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At most
-    /// `stop_first_capacity` stop-first slots are stopped. Returns the name of the last serving task if it blocks
-    /// progress.
+    /// Stops old tasks once their replacement is running or, for stop-first slots, prepared. At
+    /// most `stop_first_capacity` stop-first slots are stopped. Returns the name of the last
+    /// serving task if it blocks progress.
     fn stop_replaced_tasks<'p>(
         &self,
         pass: &mut Pass<'_>,
@@ -265,7 +266,8 @@ impl<'s> RollingUpdate<'s> {
 
     /// Returns the slot's update progress.
     fn phase(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> SlotPhase {
-        // Skip tasks stopped for external reasons, such as a node failure. They do not indicate whether the new spec works.
+        // Skip tasks stopped for external reasons, such as a node failure. They do not indicate
+        // whether the new spec works.
         let Some(first) =
             slot.created_tasks.iter().find(|task| task.should_run() || self_terminated(task))
         else {
@@ -276,14 +278,16 @@ impl<'s> RollingUpdate<'s> {
         let delay_starts_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_time(first),
-            // After a node failure, the replacement may be unschedulable. It must not block other slots.
+            // After a node failure, the replacement may be unschedulable. It must not block other
+            // slots.
             _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
                 return SlotPhase::Idle;
             }
             _ if NodeCondition::for_task(pass, first) != NodeCondition::Healthy => {
                 return SlotPhase::Idle;
             }
-            // An unschedulable task does not block other slots either, as long as the old task keeps running.
+            // An unschedulable task does not block other slots either, as long as the old task
+            // keeps running.
             TaskState::Pending if !slot.old_tasks.is_empty() => return SlotPhase::Pending,
             _ => return SlotPhase::InProgress,
         };
@@ -293,8 +297,8 @@ impl<'s> RollingUpdate<'s> {
         if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
     }
 
-    /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a missing image or
-    /// command causes no downtime.
+    /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a
+    /// missing image or command causes no downtime.
     fn start_slot_update(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wakeup: &mut WakeupTime) {
         match slot.created_tasks.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry_replacement(pass, self.service, failed, TaskState::Ready, wakeup),

@@ -1,4 +1,5 @@
-//! Index of used addresses by network. `cache` maintains it across passes, and clones are copy-on-write.
+//! Index of used addresses by network. `cache` maintains it across passes, and clones are
+//! copy-on-write.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -32,7 +33,8 @@ pub(crate) trait AddressOwner {
 }
 
 impl AddressOwner for Task {
-    /// Includes the service's virtual IPs, which remain reserved until the task stops even if the service is removed.
+    /// Includes the service's virtual IPs, which remain reserved until the task stops even if the
+    /// service is removed.
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let live = !self.is_terminal();
         let attached = self.networks.iter().map(|a| (a.network_id(), &a.address));

@@ -1,5 +1,5 @@
-//! Backlog for full reconciliation, which is needed after a leader election or node change. Passes process it in
-//! batches, so that other writers and recent changes are not delayed.
+//! Backlog for full reconciliation, which is needed after a leader election or node change. Passes
+//! process it in batches, so that other writers and recent changes are not delayed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,7 +10,8 @@ use swarm_raft_store::View;
 
 use super::scope::Scope;
 
-/// Average number of tasks per batch. Takes about 100 ms, which does not noticeably delay other writers.
+/// Average number of tasks per batch. Takes about 100 ms, which does not noticeably delay other
+/// writers.
 const TASKS_PER_BATCH: usize = 20_000;
 
 /// Service and node IDs to reconcile, consumed from the back.
@@ -27,8 +28,8 @@ impl Backlog {
         self.remaining_batches == 0
     }
 
-    /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred, because there are few
-    /// and other objects depend on them.
+    /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred,
+    /// because there are few and other objects depend on them.
     pub(crate) fn defer_full_scope(&mut self, scope: &mut Scope, view: &View) {
         if scope.full || scope.allocate_networks {
             // Any node may need to gain or release an address.
@@ -75,8 +76,8 @@ fn take_share<T>(queue: &mut Vec<T>, batches: usize) -> Vec<T> {
     queue.split_off(queue.len() - share)
 }
 
-/// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This prevents starvation when
-/// nodes change continuously.
+/// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This
+/// prevents starvation when nodes change continuously.
 fn requeue<T>(all: Vec<&Id<T>>, pending: &[IdBuf<T>]) -> Vec<IdBuf<T>> {
     let pending: BTreeSet<&Id<T>> = pending.iter().map(|id| &**id).collect();
     let (carried_over, remaining): (Vec<_>, Vec<_>) =
@@ -84,8 +85,8 @@ fn requeue<T>(all: Vec<&Id<T>>, pending: &[IdBuf<T>]) -> Vec<IdBuf<T>> {
     carried_over.into_iter().chain(remaining).rev().map(Id::to_owned).collect()
 }
 
-/// Returns all service IDs, including deleted services that still have tasks, in priority order so that higher-priority
-/// services get scarce resources first.
+/// Returns all service IDs, including deleted services that still have tasks, in priority order so
+/// that higher-priority services get scarce resources first.
 fn service_ids(view: &View) -> Vec<&Id<Service>> {
     let mut service_ids: BTreeSet<&Id<Service>> = view.all::<Service>().map(|s| s.id()).collect();
     service_ids.extend(view.first_task_per_service().map(|t| t.service_id()));

@@ -1,5 +1,5 @@
-//! Indexes that persist across passes. Updating them takes time proportional to the number of changes rather than the
-//! number of tasks. All data is derived from the view and can be rebuilt.
+//! Indexes that persist across passes. Updating them takes time proportional to the number of
+//! changes rather than the number of tasks. All data is derived from the view and can be rebuilt.
 
 use std::cell::{Ref, RefCell};
 
@@ -107,7 +107,8 @@ impl PassCache {
         self.scheduler_view.borrow()
     }
 
-    /// Takes the scheduler view for modification. The caller must revert its changes and call `restore_scheduler_view`.
+    /// Takes the scheduler view for modification. The caller must revert its changes and call
+    /// `restore_scheduler_view`.
     pub(crate) fn take_scheduler_view(&self) -> ClusterView {
         self.scheduler_view.take()
     }

@@ -1,4 +1,5 @@
-//! Result of a pass: the writes to apply and the next wake-up times. `runner` applies it within the store transaction.
+//! Result of a pass: the writes to apply and the next wake-up times. `runner` applies it within the
+//! store transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,8 @@ pub struct Plan {
     pub nodes: Vec<Node>,
     /// Services to update.
     pub services: Vec<Service>,
-    /// Volumes to create or update. The volumes of one operation form a group, which is written atomically.
+    /// Volumes to create or update. The volumes of one operation form a group, which is written
+    /// atomically.
     pub volume_groups: Vec<Vec<Volume>>,
     /// IDs of volumes to delete.
     pub removed_volume_ids: Vec<IdBuf<Volume>>,
@@ -63,8 +65,8 @@ impl Plan {
             ..Plan::default()
         };
 
-        // Write services with a new spec version first. If the plan is truncated, a service must not
-        // be recorded as having restarted dependents that were not written.
+        // Write services with a new spec version first. If the plan is truncated, a service must
+        // not be recorded as having restarted dependents that were not written.
         plan.services.sort_by_key(|service| {
             let stored = view.get::<Service>(service.id());
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
@@ -108,12 +110,13 @@ impl Plan {
             && self.released_networks.is_empty()
     }
 
-    /// Moves the plan's writes into `tx`; the wake-up times and service sets remain in the plan. Returns whether all
-    /// writes fit in one commit; if not, the next pass recomputes the rest.
+    /// Moves the plan's writes into `tx`; the wake-up times and service sets remain in the plan.
+    /// Returns whether all writes fit in one commit; if not, the next pass recomputes the rest.
     ///
-    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an unreserved address
-    /// or an unknown volume generation. A task that is stopped for a volume is written after its replacement, which the
-    /// restart policy might not create. Each task is written atomically.
+    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an
+    /// unreserved address or an unknown volume generation. A task that is stopped for a volume is
+    /// written after its replacement, which the restart policy might not create. Each task is
+    /// written atomically.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
         let mut budget = CommitBudget::new();
 

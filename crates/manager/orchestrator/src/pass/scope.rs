@@ -25,7 +25,8 @@ pub(crate) struct Scope {
     pub(crate) retry_waiting: bool,
     /// Whether networks need allocation.
     pub(crate) allocate_networks: bool,
-    /// IDs of the volumes to reconcile. Every pass also reconciles the volumes with an operation in progress.
+    /// IDs of the volumes to reconcile. Every pass also reconciles the volumes with an operation in
+    /// progress.
     pub(crate) volumes: BTreeSet<IdBuf<Volume>>,
     /// Whether all volumes are reconciled.
     pub(crate) all_volumes: bool,
@@ -95,7 +96,8 @@ impl Scope {
         self.retry_waiting = true;
     }
 
-    /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are ignored.
+    /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are
+    /// ignored.
     fn add_inventory_change(&mut self, node: &Node, old: &Node) {
         fn identity(local: &LocalVolume) -> (Option<&Id<Volume>>, &str, u64, bool) {
             (local.volume_id(), &local.name, local.generation, local.external)
@@ -129,7 +131,8 @@ impl Scope {
         self.retry_waiting |= frees_resources;
     }
 
-    /// Returns the IDs of the services to reconcile. A full scope includes deleted services that still have tasks.
+    /// Returns the IDs of the services to reconcile. A full scope includes deleted services that
+    /// still have tasks.
     pub(crate) fn services(&self, view: &View) -> BTreeSet<IdBuf<Service>> {
         if !self.full {
             return self.services.clone();
@@ -170,7 +173,8 @@ fn may_lift_constraints(action: Action, service: &Service, old: Option<&Service>
         && (action == Action::Removed || service.task_spec() != Some(spec))
 }
 
-/// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup schedules are ignored.
+/// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup
+/// schedules are ignored.
 fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
     let Some(old) = old else { return true };
 
@@ -205,7 +209,8 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     })
 }
 
-/// Returns whether a node change can affect reconciliation. Fields written by the manager itself are ignored.
+/// Returns whether a node change can affect reconciliation. Fields written by the manager itself
+/// are ignored.
 fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
     let Some(old) = old else { return true };
     let description_changed = node.description != old.description

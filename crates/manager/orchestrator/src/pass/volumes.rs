@@ -14,7 +14,8 @@ type MultiMap<K, T> = BTreeMap<K, BTreeSet<IdBuf<T>>>;
 /// Indexes for finding the tasks, copies and operations of volumes without scanning the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct VolumeIndex {
-    /// IDs of the bound tasks by volume ID, excluding tasks that were shut down and have terminated.
+    /// IDs of the bound tasks by volume ID, excluding tasks that were shut down and have
+    /// terminated.
     tasks_by_volume: MultiMap<IdBuf<Volume>, Task>,
     /// IDs of the nodes that report a volume, by volume name.
     nodes_by_name: MultiMap<String, Node>,
@@ -115,7 +116,8 @@ impl Pass<'_> {
         self.edit_task(task_id, |task| task.volumes.push(binding));
     }
 
-    /// Returns the tasks that are bound to any generation of the volume and should run or have not terminated.
+    /// Returns the tasks that are bound to any generation of the volume and should run or have not
+    /// terminated.
     pub(crate) fn tasks_of_volume(&self, volume_id: &Id<Volume>) -> impl Iterator<Item = &Task> {
         let stored = self.cache.volumes().tasks_by_volume.get(volume_id);
         let ids = stored.into_iter().chain(self.volumes.bound_tasks.get(volume_id)).flatten();

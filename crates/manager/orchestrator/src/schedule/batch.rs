@@ -1,5 +1,6 @@
-//! Batches of pending tasks. Within a batch, tasks with named volumes are placed first. Tasks with a higher priority
-//! therefore belong to an earlier batch; otherwise a preempted task would take back the resources that it has freed.
+//! Batches of pending tasks. Within a batch, tasks with named volumes are placed first. Tasks with
+//! a higher priority therefore belong to an earlier batch; otherwise a preempted task would take
+//! back the resources that it has freed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use super::PendingTasks;
 use crate::pass::Pass;
 use crate::slot::bound_copy::mounted_names;
 
-/// Splits `pending` into batches in scheduling order. A batch begins at each priority that has tasks with named volumes.
+/// Splits `pending` into batches in scheduling order. A batch begins at each priority that has
+/// tasks with named volumes.
 pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<PendingTasks> {
     let creators = creator_priorities(pass, &pending);
     let mut boundaries = BTreeSet::new();
@@ -19,7 +21,8 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
         let Some(service) = pass.service(&key.0) else { continue };
         let mut priority = service.priority();
         if has_named_mounts(&tasks) {
-            // A reader is bound only to an existing volume, so it must not precede the writer that creates the volume.
+            // A reader is bound only to an existing volume, so it must not precede the writer that
+            // creates the volume.
             for name in tasks.iter().flat_map(|task| mounted_names(service, task)) {
                 if let Some(&creator_priority) = creators.get(&name) {
                     priority = priority.min(creator_priority);
@@ -39,7 +42,8 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
     batches.into_values().collect()
 }
 
-/// Returns the highest priority among the pending writers of each volume that does not exist yet, by volume name.
+/// Returns the highest priority among the pending writers of each volume that does not exist yet,
+/// by volume name.
 fn creator_priorities(pass: &Pass<'_>, pending: &PendingTasks) -> BTreeMap<String, i32> {
     let mut priorities: BTreeMap<String, i32> = BTreeMap::new();
     for task in pending.values().filter(|tasks| has_named_mounts(tasks)).flatten() {

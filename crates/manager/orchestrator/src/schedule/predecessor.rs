@@ -1,5 +1,6 @@
-//! Predecessor lookup for replacement tasks. A replacement is scheduled and prepared while the previous task in its slot
-//! is still running. The `scheduler` uses the predecessor to determine which resources become available when it stops.
+//! Predecessor lookup for replacement tasks. A replacement is scheduled and prepared while the
+//! previous task in its slot is still running. The `scheduler` uses the predecessor to determine
+//! which resources become available when it stops.
 
 use std::collections::BTreeMap;
 
@@ -43,8 +44,8 @@ fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
 }
 
-/// Stops the task's predecessor if it holds an address in an exhausted network, so that the task can use that address.
-/// Returns the task's pending message.
+/// Stops the task's predecessor if it holds an address in an exhausted network, so that the task
+/// can use that address. Returns the task's pending message.
 pub(crate) fn reclaim_address(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,

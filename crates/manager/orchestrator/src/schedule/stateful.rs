@@ -1,5 +1,5 @@
-//! Scheduling of tasks with managed volumes. They are placed one at a time, because each placement can create a volume or
-//! start a move that constrains the next.
+//! Scheduling of tasks with managed volumes. They are placed one at a time, because each placement
+//! can create a volume or start a move that constrains the next.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,8 +49,9 @@ struct RequiredMove {
 }
 
 impl StatefulScheduler<'_> {
-    /// Places or holds the tasks that depend on managed volumes, and removes them from `pending`. Returns the preemptions,
-    /// which keep their reservations until all other tasks have been placed.
+    /// Places or holds the tasks that depend on managed volumes, and removes them from `pending`.
+    /// Returns the preemptions, which keep their reservations until all other tasks have been
+    /// placed.
     pub(super) fn place_all(
         &mut self,
         pass: &mut Pass<'_>,
@@ -147,8 +148,8 @@ impl StatefulScheduler<'_> {
         true
     }
 
-    /// Schedules a task that restarts on the current copies during a move or restore. Returns `None` for any other task,
-    /// or if it does not fit on their node.
+    /// Schedules a task that restarts on the current copies during a move or restore. Returns
+    /// `None` for any other task, or if it does not fit on their node.
     fn schedule_restart(
         &mut self,
         pass: &Pass<'_>,
@@ -258,7 +259,8 @@ impl StatefulScheduler<'_> {
     }
 }
 
-/// Adds the location of the volumes and the user's options to the reason that their node is unsuitable.
+/// Adds the location of the volumes and the user's options to the reason that their node is
+/// unsuitable.
 fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outcome {
     let (Outcome::Unschedulable(reason), Some(volume)) = (&outcome, volumes.first()) else {
         return outcome;

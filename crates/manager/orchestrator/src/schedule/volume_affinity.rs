@@ -1,8 +1,9 @@
-//! Volume affinity. A task that writes to unmanaged volumes prefers the node of its slot's previous task, because any
-//! other node would provide empty volumes. If that node is ineligible, the `scheduler` selects another.
+//! Volume affinity. A task that writes to unmanaged volumes prefers the node of its slot's previous
+//! task, because any other node would provide empty volumes. If that node is ineligible, the
+//! `scheduler` selects another.
 //!
-//! The tasks of a service that wakes from zero have no previous task. They prefer the nodes that the autoscaler recorded,
-//! which also have the image.
+//! The tasks of a service that wakes from zero have no previous task. They prefer the nodes that
+//! the autoscaler recorded, which also have the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::pass::Pass;
 use crate::slot::node_condition::{NodeCondition, stop_deadline};
 use crate::slot::{Slot, mounts, was_prepared};
 
-/// Number of consecutive failures after which affinity is ignored, because the node itself may be the cause.
+/// Number of consecutive failures after which affinity is ignored, because the node itself may be
+/// the cause.
 const MAX_AFFINITY_FAILURES: u32 = 5;
 /// Status of a task that is waiting for its preferred node.
 const WAITING_MESSAGE: &str = "waiting for the previous task to stop: the volumes are on its node";
@@ -30,7 +32,8 @@ struct Affinity<'d> {
     predecessor: Option<Predecessor<'d>>,
 }
 
-/// Schedules tasks on their preferred node, or holds them until it is free, and removes them from `groups`.
+/// Schedules tasks on their preferred node, or holds them until it is free, and removes them from
+/// `groups`.
 pub(crate) fn schedule_with_affinity(
     pass: &Pass<'_>,
     cluster: &mut ClusterView,

@@ -11,7 +11,8 @@ pub(crate) fn replacing_operation(volume: &Volume) -> Option<&VolumeOperation> {
     volume.operation.as_ref().filter(|operation| operation.kind().creates_generation())
 }
 
-/// Returns the node and generation of the copy that new tasks use. The node is `None` if there is no copy.
+/// Returns the node and generation of the copy that new tasks use. The node is `None` if there is
+/// no copy.
 pub(crate) fn next_copy(volume: &Volume) -> (Option<&Id<Node>>, u64) {
     match replacing_operation(volume) {
         Some(operation) => (Some(operation.node_id()), operation.generation),

@@ -15,7 +15,8 @@ use super::{Slot, status_time, target_state};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
-/// Creates a task in `slot`. If `must_wait` is set, its desired state is `Ready`, so that it waits for the slot's previous task.
+/// Creates a task in `slot`. If `must_wait` is set, its desired state is `Ready`, so that it waits
+/// for the slot's previous task.
 pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, must_wait: bool) {
     let desired = if must_wait { TaskState::Ready } else { target_state(service) };
     create_with_state(pass, service, slot, desired);
@@ -81,7 +82,8 @@ pub(crate) fn create_with_state(
     Some(IdBuf::new(id))
 }
 
-/// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running in the meantime.
+/// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running
+/// in the meantime.
 pub(crate) fn retry_replacement(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -97,14 +99,15 @@ pub(crate) fn retry_replacement(
     }
 }
 
-/// Resolves the user namespace mode for a new task. Later changes to the cluster default affect only later tasks.
+/// Resolves the user namespace mode for a new task. Later changes to the cluster default affect
+/// only later tasks.
 fn resolve_userns(pass: &Pass<'_>, spec: &TaskSpec) -> Userns {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     userns::resolve(spec, cluster.map_or(Userns::Default, |spec| spec.default_userns()))
 }
 
-/// Resolves the Docker API access for a new task. It applies regardless of the task's mounts, because the socket can be
-/// reached through arbitrary paths.
+/// Resolves the Docker API access for a new task. It applies regardless of the task's mounts,
+/// because the socket can be reached through arbitrary paths.
 fn resolve_docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
     let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
@@ -112,8 +115,8 @@ fn resolve_docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
     docker_socket::resolve(requested, default)
 }
 
-/// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated, the replacement
-/// keeps its spec, because only a rolling update moves a slot to a new spec.
+/// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated,
+/// the replacement keeps its spec, because only a rolling update moves a slot to a new spec.
 pub(crate) fn replace_task(
     pass: &mut Pass<'_>,
     service: &Service,

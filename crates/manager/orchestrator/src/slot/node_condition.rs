@@ -1,5 +1,5 @@
-//! Effect of node state on a task, and the deadline until which a stopping task may still be running. Its replacement
-//! waits for that deadline.
+//! Effect of node state on a task, and the deadline until which a stopping task may still be
+//! running. Its replacement waits for that deadline.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::lease;
 use crate::pass::Pass;
 pub(crate) use crate::pass::cache::NodeCondition;
 
-/// Time beyond the stop grace period after which a replacement starts anyway, so that an unkillable container cannot
-/// block its slot indefinitely.
+/// Time beyond the stop grace period after which a replacement starts anyway, so that an unkillable
+/// container cannot block its slot indefinitely.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 
 impl NodeCondition {
@@ -31,7 +31,8 @@ pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
     matches!(NodeCondition::for_task(pass, task), NodeCondition::Down | NodeCondition::Removed)
 }
 
-/// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
+/// Returns whether the task may still be running. A singleton on an unreachable node may run until
+/// its lease expires.
 pub(crate) fn may_be_running(pass: &Pass<'_>, task: &Task) -> bool {
     (task.occupies_node() && !is_node_lost(pass, task))
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
@@ -56,7 +57,8 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
     Some(last_contact + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
 }
 
-/// Returns the time at which a replacement can start even though the stopping task `old` has not reported termination.
+/// Returns the time at which a replacement can start even though the stopping task `old` has not
+/// reported termination.
 pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> UnixTime {
     match lease_expiry(pass, old) {
         Some(end) => end,

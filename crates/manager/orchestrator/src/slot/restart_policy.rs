@@ -1,4 +1,5 @@
-//! Restart policy evaluation: whether and when a terminated task is replaced. Repeated failures back off exponentially.
+//! Restart policy evaluation: whether and when a terminated task is replaced. Repeated failures
+//! back off exponentially.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -28,7 +29,8 @@ fn restart_policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
-/// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of its slot.
+/// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of
+/// its slot.
 pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
     let policy = restart_policy(task);
     match policy.condition() {
@@ -54,7 +56,8 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
     (attempts_in_window.count() as u64) < policy.max_attempts
 }
 
-/// Returns whether the slot needs no new task, because it has an active task or its last task must not be restarted.
+/// Returns whether the slot needs no new task, because it has an active task or its last task must
+/// not be restarted.
 pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
     if tasks.iter().any(|t| t.should_run()) {
         return true;
@@ -121,8 +124,9 @@ fn base_delay(task: &Task) -> Duration {
     to_std_or(restart_policy(task).delay.as_ref(), defaults::RESTART_DELAY)
 }
 
-/// Returns the number of consecutive restarts without backoff. With a restart window, backoff must not apply before
-/// `max_attempts`; otherwise early attempts would leave the window and the limit would never be reached.
+/// Returns the number of consecutive restarts without backoff. With a restart window, backoff must
+/// not apply before `max_attempts`; otherwise early attempts would leave the window and the limit
+/// would never be reached.
 fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
     let has_window = policy.window.as_ref().is_some_and(|window| !to_std(window).is_zero());
     let attempts = if has_window { policy.max_attempts } else { 0 };
@@ -130,8 +134,8 @@ fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
 }
 
 /// Returns the delay before `task` is replaced. The delay is 0 if the manager stopped the task.
-/// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks that failed together
-/// do not restart together.
+/// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks
+/// that failed together do not restart together.
 pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> Duration {
     if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
         return Duration::ZERO;

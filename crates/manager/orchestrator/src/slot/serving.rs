@@ -1,6 +1,6 @@
-//! Availability guard for updates and drains: the last task that serves requests is not stopped while another task is
-//! starting. Tasks that may never start are ignored, so the guard cannot block indefinitely. The caller selects which
-//! tasks to stop.
+//! Availability guard for updates and drains: the last task that serves requests is not stopped
+//! while another task is starting. Tasks that may never start are ignored, so the guard cannot
+//! block indefinitely. The caller selects which tasks to stop.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,16 @@ pub(crate) struct AvailabilityGuard {
 }
 
 impl AvailabilityGuard {
-    /// Computes the availability of the service's slots. `config` provides the update parallelism, which defaults to 1.
+    /// Computes the availability of the service's slots. `config` provides the update parallelism,
+    /// which defaults to 1.
     pub(crate) fn for_service(
         pass: &Pass<'_>,
         service: &Service,
         config: Option<&UpdateConfig>,
     ) -> AvailabilityGuard {
         let slots = tasks_by_slot(pass, service.id()).into_iter();
-        // Canary tasks do not serve the service's virtual IP, so they cannot stand in for regular tasks.
+        // Canary tasks do not serve the service's virtual IP, so they cannot stand in for regular
+        // tasks.
         let slots = slots.filter(|(slot, _)| !slot.canary);
         let slots: BTreeMap<Slot, SlotAvailability> =
             slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
@@ -60,7 +62,8 @@ impl AvailabilityGuard {
         }
     }
 
-    /// Returns whether the slot's task can stop before its replacement is running, and if so records it as stopped.
+    /// Returns whether the slot's task can stop before its replacement is running, and if so
+    /// records it as stopped.
     pub(crate) fn try_stop(&mut self, slot: &Slot) -> bool {
         let availability = self.slots.get(slot).copied().unwrap_or(SlotAvailability::Vacant);
         if availability != SlotAvailability::Serving {

@@ -6,8 +6,8 @@ use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec,
 use super::ingress_network;
 use crate::pass::Pass;
 
-/// Returns whether recreating the task would have no effect. Replica counts, service labels and update settings are
-/// ignored, as are constraint changes that the task's node satisfies.
+/// Returns whether recreating the task would have no effect. Replica counts, service labels and
+/// update settings are ignored, as are constraint changes that the task's node satisfies.
 pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let Some(current) = service.spec.as_ref().and_then(task_template) else { return true };
     endpoint_matches(pass, service, task)
@@ -57,14 +57,15 @@ fn without_constraints(spec: &TaskSpec) -> TaskSpec {
     TaskSpec { placement, ..spec.clone() }
 }
 
-/// Returns whether the node satisfies all constraints in `spec`. An invalid constraint matches no node.
+/// Returns whether the node satisfies all constraints in `spec`. An invalid constraint matches no
+/// node.
 pub fn meets_constraints(node: &Node, spec: &TaskSpec) -> bool {
     let constraints = spec.placement.as_ref().map_or(&[][..], |p| &p.constraints);
     constraints.iter().all(|text| Constraint::parse(text).is_ok_and(|c| c.matches(node)))
 }
 
-/// Compares the endpoint settings that affect the task: host-mode ports, PROXY protocol ports and the ingress network
-/// attachment. Other endpoint changes do not require a new task.
+/// Compares the endpoint settings that affect the task: host-mode ports, PROXY protocol ports and
+/// the ingress network attachment. Other endpoint changes do not require a new task.
 fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     if !task.occupies_node() {
         return true;
@@ -77,7 +78,8 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
 }
 
-/// Returns the sorted protocol, target port, published port, host IP and PROXY flag of the ports that affect a task.
+/// Returns the sorted protocol, target port, published port, host IP and PROXY flag of the ports
+/// that affect a task.
 fn task_level_ports(ports: &[PortConfig]) -> Vec<(i32, u32, u32, &str, bool)> {
     let mut keys = Vec::new();
     for port in ports.iter().filter(|port| !port.is_ingress() || port.proxy) {

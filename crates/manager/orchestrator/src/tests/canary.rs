@@ -32,7 +32,8 @@ impl World {
         self.converge();
     }
 
-    /// Returns the numbers of active tasks with the stable image and with another one, and the new version's share.
+    /// Returns the numbers of active tasks with the stable image and with another one, and the new
+    /// version's share.
     fn release_state(&self) -> (usize, usize, Option<u32>) {
         let images = active_images(self);
         let stable = images.iter().filter(|image| *image == "app:1").count();

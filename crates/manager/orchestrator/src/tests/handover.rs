@@ -1,4 +1,5 @@
-//! Tests for task handover: the replacement is prepared before the old task stops, even if both need the same resources.
+//! Tests for task handover: the replacement is prepared before the old task stops, even if both
+//! need the same resources.
 
 use proptest::prelude::*;
 use swarm_api::{FailureAction, IpamConfig, ResourceRequirements, Resources, UpdateOrder};
@@ -23,7 +24,8 @@ fn set_memory(world: &World, memory_bytes: i64) {
     }
 }
 
-/// If any resource prevents two tasks from overlapping, the old task stops first and the update status includes the reason.
+/// If any resource prevents two tasks from overlapping, the old task stops first and the update
+/// status includes the reason.
 #[test]
 fn start_first_falls_back_to_stop_first_without_capacity() {
     type Case = (&'static str, fn(&mut ServiceSpec), &'static str);

@@ -62,7 +62,8 @@ fn global_task_waits_for_resources_on_its_node() {
 
 #[test]
 fn task_with_unmanaged_volume_returns_to_previous_node() {
-    // Each case: whether there is a volume, the event, and whether the replacement uses the same node.
+    // Each case: whether there is a volume, the event, and whether the replacement uses the same
+    // node.
     for (has_volume, event, same_node) in [
         (true, "fails", true),
         (true, "is updated", true),

@@ -1,4 +1,5 @@
-//! Property tests that apply random events to a small cluster and check invariants after each event.
+//! Property tests that apply random events to a small cluster and check invariants after each
+//! event.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,7 +17,8 @@ use crate::pass::wake::WakeupTime;
 use crate::runner::Runner;
 use crate::testing::events::{Event, NODES, apply_event, config_with_cases, event};
 
-/// Counts the tasks with desired state `Running` in each slot. Only start-first replacement allows two.
+/// Counts the tasks with desired state `Running` in each slot. Only start-first replacement allows
+/// two.
 fn running_per_slot(world: &World) -> BTreeMap<u64, usize> {
     let mut slots = BTreeMap::new();
     for task in world.tasks("web") {

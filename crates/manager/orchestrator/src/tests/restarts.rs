@@ -283,7 +283,8 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
         for loss in ["down", "drained", "removed"] {
             let mut world = world_with_one_replica(policy);
             if policy == Some(exhausted) {
-                // Use up the only attempt. A node loss is not a task failure, so the task is still replaced.
+                // Use up the only attempt. A node loss is not a task failure, so the task is still
+                // replaced.
                 terminate_task(&mut world, TaskState::Failed);
                 world.advance_secs(10);
             }

@@ -1,4 +1,5 @@
-//! Tests for singleton tasks, which must never run on two nodes at once, even if a node is unreachable.
+//! Tests for singleton tasks, which must never run on two nodes at once, even if a node is
+//! unreachable.
 
 use super::*;
 

@@ -23,7 +23,8 @@ fn cluster() -> World {
     world
 }
 
-/// Returns the only task of the service that is meant to run, and checks that it runs with `address`.
+/// Returns the only task of the service that is meant to run, and checks that it runs with
+/// `address`.
 fn running_with(world: &World, service: &str, address: &str) -> Task {
     let [task] = <[Task; 1]>::try_from(world.active_tasks(service)).unwrap();
     assert_eq!((task.state(), task.networks[0].address.as_str()), (TaskState::Running, address));

@@ -6,8 +6,8 @@ use swarm_api::{FailureAction, ImageEvidence, ImageSigner, TrustKey, TrustPolicy
 use super::updates::{one_by_one, world_with_service};
 use super::*;
 
-/// Fails an update from `image`, which has a signature by the key `old`, while the rule's key has `fingerprint`. Returns the
-/// reason in the update status.
+/// Fails an update from `image`, which has a signature by the key `old`, while the rule's key has
+/// `fingerprint`. Returns the reason in the update status.
 fn fail_update(image: &str, fingerprint: &str) -> String {
     let failure_action = FailureAction::FailureRollback.into();
     let mut world = world_with_service(1, UpdateConfig { failure_action, ..one_by_one() });

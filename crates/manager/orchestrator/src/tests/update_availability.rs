@@ -8,8 +8,8 @@ fn is_stopping(world: &World, task: &Task) -> bool {
     tasks.iter().find(|t| t.id == task.id).unwrap().desired_state() >= TaskState::Shutdown
 }
 
-/// Starts updating a service with two replicas, then fails the first new task before its replacement starts. Returns the
-/// remaining old task, which is the only one serving.
+/// Starts updating a service with two replicas, then fails the first new task before its
+/// replacement starts. Returns the remaining old task, which is the only one serving.
 fn world_with_one_serving_task(config: UpdateConfig) -> (World, Task) {
     let mut world =
         world_with_service(2, UpdateConfig { monitor: seconds(1), delay: seconds(10), ..config });

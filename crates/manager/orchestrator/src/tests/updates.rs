@@ -451,7 +451,8 @@ fn update_keeps_pace_despite_clock_skew() {
         world.now = UnixTime::from_nanos(world.now.as_nanos() + skew * 1_000_000_000);
         world.converge();
         let before = replaced_count(&world);
-        // A clock that is ahead can shorten at most one delay, because the last task's true start time is unknown.
+        // A clock that is ahead can shorten at most one delay, because the last task's true start
+        // time is unknown.
         assert!(before <= 1 + usize::from(skew > 0), "{skew}");
         for step in 1..=4 - before {
             world.advance_secs(9);

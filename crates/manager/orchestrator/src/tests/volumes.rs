@@ -29,7 +29,8 @@ fn never_restart(spec: &mut ServiceSpec) {
     set_restart_policy(spec, RestartPolicy { condition, ..Default::default() });
 }
 
-/// Returns a cluster with nodes `a`, `b` and `c`, in which service `db` runs on `a` with volume `data`.
+/// Returns a cluster with nodes `a`, `b` and `c`, in which service `db` runs on `a` with volume
+/// `data`.
 fn world_with_db(change: impl Fn(&mut ServiceSpec) + Sync) -> World {
     let mut world = World::new(&["a"]);
     world.create_service("db", 1, |spec| {
@@ -129,7 +130,8 @@ impl World {
         pending.expect("a task should be pending").status.unwrap().message
     }
 
-    /// Asserts that the service has one live task, which runs on `node` with the current copy of `data`.
+    /// Asserts that the service has one live task, which runs on `node` with the current copy of
+    /// `data`.
     #[track_caller]
     fn assert_runs_on(&self, service: &str, node: &str) {
         let (tasks, volume) = (self.active_tasks(service), self.volume("data"));

@@ -1,4 +1,5 @@
-//! Tasks that become stateful after they were assigned, for example when their service is scaled down.
+//! Tasks that become stateful after they were assigned, for example when their service is scaled
+//! down.
 
 use std::cmp::Reverse;
 
@@ -13,8 +14,9 @@ use crate::pass::Pass;
 use crate::slot::bound_copy::{is_live, next_copy};
 use crate::slot::was_prepared;
 
-/// Binds the service's assigned tasks that have become stateful, for example by scaling down. A task is restarted only if
-/// the volume's current copy is on another node, or if the volume was abandoned.
+/// Binds the service's assigned tasks that have become stateful, for example by scaling down. A
+/// task is restarted only if the volume's current copy is on another node, or if the volume was
+/// abandoned.
 pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
@@ -74,8 +76,9 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
     }
 }
 
-/// Returns the order in which slots are kept when the service is scaled down; lower is kept first. Slots with their own
-/// volumes are kept by number, and otherwise the task on the node with the shared volume is kept.
+/// Returns the order in which slots are kept when the service is scaled down; lower is kept first.
+/// Slots with their own volumes are kept by number, and otherwise the task on the node with the
+/// shared volume is kept.
 pub(crate) fn keep_order(
     pass: &Pass<'_>,
     service: &Service,

@@ -21,7 +21,8 @@ use crate::slot::up_to_date::matches_spec;
 pub(crate) struct VolumeGroup(Vec<Volume>);
 
 impl VolumeGroup {
-    /// Returns `volumes` and all volumes connected to them through live tasks, excluding those without a copy.
+    /// Returns `volumes` and all volumes connected to them through live tasks, excluding those
+    /// without a copy.
     pub(crate) fn connected_to(pass: &Pass<'_>, volumes: &[&Volume]) -> VolumeGroup {
         let mut found: BTreeMap<&Id<Volume>, &Volume> = BTreeMap::new();
         let mut queue = volumes.to_vec();
@@ -39,8 +40,8 @@ impl VolumeGroup {
         self.0.iter().find_map(|volume| move_obstacle(pass, volume))
     }
 
-    /// Selects the destination among the nodes that are eligible for a task of `service`. It must also suit the other
-    /// services of the volumes.
+    /// Selects the destination among the nodes that are eligible for a task of `service`. It must
+    /// also suit the other services of the volumes.
     pub(crate) fn destination(
         &self,
         pass: &Pass<'_>,
@@ -153,7 +154,8 @@ fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
     None
 }
 
-/// Returns whether a task that waits for the move of `volumes` cannot run with their current copies.
+/// Returns whether a task that waits for the move of `volumes` cannot run with their current
+/// copies.
 pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
     volumes.iter().any(|volume| {
         let mut tasks = pass.tasks_of_volume(volume.id());

@@ -13,7 +13,8 @@ use crate::slot::bound_copy::replacing_operation;
 /// Maximum number of entries in `Volume.bound_services`.
 const MAX_BOUND_SERVICES: usize = 64;
 
-/// Returns the claims to which a task with `spec` must be bound. Each is stateful or names an existing volume.
+/// Returns the claims to which a task with `spec` must be bound. Each is stateful or names an
+/// existing volume.
 pub(crate) fn managed_claims<'s>(
     pass: &Pass<'_>,
     service: &Service,
@@ -32,8 +33,8 @@ pub(crate) fn managed_claims<'s>(
     claims
 }
 
-/// Returns whether the service uses an unmanaged volume of the same name, because it has never used `volume` and is
-/// restricted to other nodes.
+/// Returns whether the service uses an unmanaged volume of the same name, because it has never used
+/// `volume` and is restricted to other nodes.
 fn uses_separate_copy(
     pass: &Pass<'_>,
     service: &Service,
@@ -76,7 +77,8 @@ pub(crate) fn sharing_services<'d>(
     services.filter(|service| claim::find_mount(service, volume.name()).is_some())
 }
 
-/// Creates the volume for `claim` on a node, or gives an abandoned volume that node. Other volumes are unchanged.
+/// Creates the volume for `claim` on a node, or gives an abandoned volume that node. Other volumes
+/// are unchanged.
 pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &Id<Node>) {
     let mut volume = match pass.volume_by_name(&claim.name).cloned() {
         Some(volume) if volume.node_id().is_some() || replacing_operation(&volume).is_some() => {

@@ -1,4 +1,5 @@
-//! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of outdated copies.
+//! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of
+//! outdated copies.
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
@@ -14,12 +15,15 @@ use crate::pass::wake::WakeupTime;
 
 /// Number of entries in `Volume.retained` above which copies found in inventories are not added.
 const MAX_RETAINED_COPIES: usize = 64;
-/// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size of the object.
+/// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size
+/// of the object.
 const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
-/// Maximum number of generations by which a reported copy may be ahead of the managers. A node must not be able to exhaust them.
+/// Maximum number of generations by which a reported copy may be ahead of the managers. A node must
+/// not be able to exhaust them.
 const MAX_GENERATION_GAP: u64 = 1 << 20;
 
-/// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies left.
+/// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies
+/// left.
 pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mut WakeupTime) {
     let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
     volume.retained.retain(|copy| pass.node(copy.node_id()).is_some());
@@ -44,9 +48,10 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     pass.put_volume(volume);
 }
 
-/// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists after a node rejoins
-/// with a new ID, or after the cluster is recovered from a snapshot that predates a commit. Nodes report only committed
-/// copies, so a report takes precedence over a history in which the operation did not succeed.
+/// Replaces a lost current copy with a reported copy that is at least as recent. Such a copy exists
+/// after a node rejoins with a new ID, or after the cluster is recovered from a snapshot that
+/// predates a commit. Nodes report only committed copies, so a report takes precedence over a
+/// history in which the operation did not succeed.
 fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
     let is_lost = match pass.owner_of(volume) {
         Some(_) => volume.condition() == VolumeCondition::Missing,
@@ -67,7 +72,8 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
     };
 
     if pass.owner_of(volume).is_some() {
-        // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
+        // The node may have retired the missing copy after the snapshot, and deletes it only if it
+        // is listed.
         volume.retire_current_copy(pass.now);
     }
 
@@ -86,7 +92,8 @@ fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &Id<Node>) -> bool {
     specs.all(|spec| meets_constraints(node, spec))
 }
 
-/// Records reported copies of earlier generations, so that their nodes stop offering them to containers.
+/// Records reported copies of earlier generations, so that their nodes stop offering them to
+/// containers.
 fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
     for &(node_id, generation) in reported {
         let is_known =
@@ -102,9 +109,9 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], no
     }
 }
 
-/// Expires the ancestors of the current copy that earlier moves left on its node, before another move retires that copy.
-/// A volume that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so
-/// the copies before it are retained.
+/// Expires the ancestors of the current copy that earlier moves left on its node, before another
+/// move retires that copy. A volume that moves back and forth therefore does not fill the disks. A
+/// restore or abandonment ends the lineage, so the copies before it are retained.
 pub(super) fn expire_superseded(volume: &mut Volume) {
     // Follow the chain of moves back from the current generation. Generations are consecutive, so
     // the chain ends at one that a restore created, or at an abandonment, which is a gap in the

@@ -25,7 +25,8 @@ use crate::slot::bound_copy::{is_live, uses_current_copy, uses_staged_copy};
 use crate::slot::exited_unexpectedly;
 use crate::slot::node_condition::stop_timeout;
 
-/// Maximum time without a report for which a move or restore keeps tasks stopped, in addition to their stop timeout.
+/// Maximum time without a report for which a move or restore keeps tasks stopped, in addition to
+/// their stop timeout.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// [`STALL_TIMEOUT`] for a backup, which reports no progress while it applies the retention policy.
 const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -139,7 +140,8 @@ impl Operation {
         self.states().all(|state| state.stage() >= stage)
     }
 
-    /// Returns the step that ends the operation because of its reports or the state of its nodes, if any.
+    /// Returns the step that ends the operation because of its reports or the state of its nodes,
+    /// if any.
     fn outcome(&self, pass: &Pass<'_>) -> Option<Step> {
         if let Some(failed) = self.states().find(|state| state.stage() == VolumeStage::Failed) {
             let failure = match &failed.progress {
@@ -256,7 +258,8 @@ impl Operation {
         Step::Fail(Failure::TimedOut { host: hostname(pass, self.state.node_id()).to_owned() })
     }
 
-    /// Creates the tasks for the new copy, and decides whether the tasks on the current copy can be stopped.
+    /// Creates the tasks for the new copy, and decides whether the tasks on the current copy can be
+    /// stopped.
     fn prepare(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) -> Step {
         let is_waiting = self.has_reached(VolumeStage::AwaitingStop);
         match self.state.kind() {
@@ -284,8 +287,9 @@ impl Operation {
         }
     }
 
-    /// Returns whether the tasks for the new copy wait only for the commit. Fails if a move would leave a slot without a
-    /// task. A restore proceeds in that case, because the current data is not wanted.
+    /// Returns whether the tasks for the new copy wait only for the commit. Fails if a move would
+    /// leave a slot without a task. A restore proceeds in that case, because the current data is
+    /// not wanted.
     fn are_successors_prepared(
         &self,
         pass: &Pass<'_>,
@@ -382,7 +386,8 @@ fn finalize(pass: &mut Pass<'_>, volume: &mut Volume) {
     }
 }
 
-/// Ends the operation and records its result. For a move or restore, this is the commit of the new copy.
+/// Ends the operation and records its result. For a move or restore, this is the commit of the new
+/// copy.
 fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
     let Some(operation) = volume.operation.clone() else { return };
     match operation.kind() {

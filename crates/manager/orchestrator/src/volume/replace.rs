@@ -1,4 +1,5 @@
-//! Stopping and replacing tasks on behalf of a volume. The tasks have not failed, so their restart policy does not apply.
+//! Stopping and replacing tasks on behalf of a volume. The tasks have not failed, so their restart
+//! policy does not apply.
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
@@ -66,7 +67,8 @@ fn create_replacement(pass: &mut Pass<'_>, old: &Task) {
     replace_task(pass, &service, old, TaskState::Ready, start_after);
 }
 
-/// Returns the live task that will take over the slot of `task` when the volume's move or restore is committed.
+/// Returns the live task that will take over the slot of `task` when the volume's move or restore
+/// is committed.
 pub(super) fn successor<'d>(
     pass: &'d Pass<'_>,
     task: &'d Task,
@@ -75,8 +77,9 @@ pub(super) fn successor<'d>(
     siblings(pass, task).find(|other| is_live(other) && !uses_current_copy(other, volume))
 }
 
-/// Creates a successor for each slot that uses the current copy of a volume that is being moved or restored. A job task
-/// is replaced only when it is stopped, because it would run twice if it completed in the meantime.
+/// Creates a successor for each slot that uses the current copy of a volume that is being moved or
+/// restored. A job task is replaced only when it is stopped, because it would run twice if it
+/// completed in the meantime.
 pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
     let users = pass
         .tasks_of_volume(volume.id())
@@ -132,8 +135,8 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
     }
 }
 
-/// Replaces the tasks that are bound to a copy that is neither current nor being created, because the volume was abandoned
-/// or an operation ended without a commit.
+/// Replaces the tasks that are bound to a copy that is neither current nor being created, because
+/// the volume was abandoned or an operation ended without a commit.
 pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &Id<Volume>) {
     let volume = pass.volume(volume_id);
     let stale = pass.tasks_of_volume(volume_id).filter(|task| {

@@ -11,7 +11,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Upper limit for the retry delay.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// Time after a backup or restore during which the tasks that it stopped can restart on a paused or draining node.
+/// Time after a backup or restore during which the tasks that it stopped can restart on a paused or
+/// draining node.
 const RESUME_PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns the failed and canceled moves since the last successful one, latest first.
@@ -29,7 +30,8 @@ pub(super) fn retry_time(volume: &Volume, now: UnixTime) -> Option<UnixTime> {
     period_end(last, delay, now)
 }
 
-/// Returns the end of the period in which stopped tasks can restart on a paused or draining node, if it is in the future.
+/// Returns the end of the period in which stopped tasks can restart on a paused or draining node,
+/// if it is in the future.
 pub(super) fn resume_deadline(volume: &Volume, now: UnixTime) -> Option<UnixTime> {
     let last = volume.history.last()?;
     match last.kind() {
@@ -41,8 +43,8 @@ pub(super) fn resume_deadline(volume: &Volume, now: UnixTime) -> Option<UnixTime
     }
 }
 
-/// Returns the time at which `period` has elapsed since the operation ended, if it is in the future. An end time from a
-/// previous leader whose clock was far ahead is ignored.
+/// Returns the time at which `period` has elapsed since the operation ended, if it is in the
+/// future. An end time from a previous leader whose clock was far ahead is ignored.
 fn period_end(operation: &VolumeOperation, period: Duration, now: UnixTime) -> Option<UnixTime> {
     let ended_at = UnixTime::from(operation.phase_changed_at.as_ref()?);
     let is_recent = now - period < ended_at && ended_at < now + period;

@@ -99,8 +99,9 @@ pub(crate) fn fence_reason(pass: &Pass<'_>, service: &Service, task: &Task) -> O
     None
 }
 
-/// Returns the paused or draining node on which the task restarts because an operation stopped its predecessor without
-/// moving the volume. Otherwise a backup or a failed move would leave the slot without a running task.
+/// Returns the paused or draining node on which the task restarts because an operation stopped its
+/// predecessor without moving the volume. Otherwise a backup or a failed move would leave the slot
+/// without a running task.
 pub(crate) fn resume_node(
     pass: &Pass<'_>,
     service: &Service,
@@ -124,8 +125,9 @@ pub(crate) fn resume_node(
     should_resume.then(|| owner.id().to_owned())
 }
 
-/// Returns the node on which the task can run with the current copies of `volumes` while a move or restore is still
-/// copying data. Once the data has been copied, the commit is imminent and the task waits for it instead.
+/// Returns the node on which the task can run with the current copies of `volumes` while a move or
+/// restore is still copying data. Once the data has been copied, the commit is imminent and the
+/// task waits for it instead.
 pub(super) fn restart_node(
     pass: &Pass<'_>,
     task: &Task,
@@ -154,7 +156,8 @@ fn common_owner<'d>(pass: &'d Pass<'_>, task: &Task, volumes: &[&Volume]) -> Opt
     (has_all_copies && is_allowed).then_some(owner)
 }
 
-/// Returns the [`restart_node`] of a pending task that the restart policy created. Other tasks wait for the new copy.
+/// Returns the [`restart_node`] of a pending task that the restart policy created. Other tasks wait
+/// for the new copy.
 pub(crate) fn pending_restart_node(
     pass: &Pass<'_>,
     task: &Task,

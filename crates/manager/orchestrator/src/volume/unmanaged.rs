@@ -1,5 +1,5 @@
-//! Data that exists before its volume is managed: that of running or earlier tasks, and of volumes in the inventories of
-//! the nodes.
+//! Data that exists before its volume is managed: that of running or earlier tasks, and of volumes
+//! in the inventories of the nodes.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,8 @@ use crate::slot::was_prepared;
 
 /// Returns whether a volume can be created for `name`, which requires that nodes store its data.
 pub(crate) fn can_manage(pass: &Pass<'_>, spec: &TaskSpec, name: &str) -> bool {
-    // A node on which the task cannot run must not be able to disable the volume's protection and backups.
+    // A node on which the task cannot run must not be able to disable the volume's protection and
+    // backups.
     let mut copies = pass.local_volumes(name).into_iter();
     !copies.any(|(node, local)| local.external && matches_placement(node, spec))
 }
@@ -54,7 +55,8 @@ fn used_unmanaged(service: &Service, task: &Task, name: &str) -> bool {
         && mounted_names(service, task).any(|mounted| mounted == name)
 }
 
-/// Returns the node with the largest unmanaged volume `name` among those that `spec` allows, preferring available nodes.
+/// Returns the node with the largest unmanaged volume `name` among those that `spec` allows,
+/// preferring available nodes.
 fn inventory_node<'d>(pass: &'d Pass<'_>, spec: &TaskSpec, name: &str) -> Option<&'d Node> {
     let candidates = pass.local_volumes(name).into_iter().filter(|(node, local)| {
         let is_managed =

@@ -10,7 +10,8 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A leader with the nodes `a` and `b`, and a service with one running task and an idle period of five seconds.
+/// A leader with the nodes `a` and `b`, and a service with one running task and an idle period of
+/// five seconds.
 struct Leader {
     store: Store,
     traffic: TrafficRecords,
@@ -46,7 +47,8 @@ impl Leader {
         Self { store, traffic: TrafficRecords::default(), tracker: IdleTracker::default() }
     }
 
-    /// Runs for `seconds`, in which each of `nodes` reports `active` requests in progress. Returns the replica count.
+    /// Runs for `seconds`, in which each of `nodes` reports `active` requests in progress. Returns
+    /// the replica count.
     async fn run(&mut self, seconds: u32, nodes: &[&str], active: u64) -> u64 {
         let entries = [HttpTraffic { service_id: "web".into(), active, ..HttpTraffic::default() }];
         for _ in 0..seconds {

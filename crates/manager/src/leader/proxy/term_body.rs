@@ -1,5 +1,5 @@
-//! Response body that terminates with the leader's term. The client receives a clean `Unavailable` status and retries
-//! against the new leader.
+//! Response body that terminates with the leader's term. The client receives a clean `Unavailable`
+//! status and retries against the new leader.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

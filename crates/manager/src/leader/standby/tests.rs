@@ -115,8 +115,8 @@ async fn waits_for_quorum_spare_and_pending_changes() {
     // Promoted, but not a voter yet.
     let view = store(3, &with_three_managers(&[node("m4", NodeRole::Manager, true)])).await.view();
     assert_eq!(change_after(&view, &one_down, REPLACE_AFTER), None);
-    // With two of four managers down, demoting one leaves a quorum of two out of three. With three down, no demotion
-    // restores quorum.
+    // With two of four managers down, demoting one leaves a quorum of two out of three. With three
+    // down, no demotion restores quorum.
     let mut nodes = with_three_managers(&[]);
     nodes.push(node("m4", NodeRole::Manager, false));
     let view = store(2, &nodes).await.view();

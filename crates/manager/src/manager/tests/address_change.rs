@@ -92,8 +92,8 @@ async fn set_managers_recovers_after_all_addresses_change() {
     })
     .await;
 
-    // Give the first manager the second one's address, which restores the quorum. Then give the third manager the first
-    // one's address. The other addresses that they know may still be stale.
+    // Give the first manager the second one's address, which restores the quorum. Then give the
+    // third manager the first one's address. The other addresses that they know may still be stale.
     let results = first.manager.set_managers(&[second.addr.to_string()]).await;
     assert!(results.iter().any(AnnounceResult::is_manager));
     let results = third.manager.set_managers(&[first.addr.to_string()]).await;

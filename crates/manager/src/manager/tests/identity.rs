@@ -112,7 +112,8 @@ async fn rotation_accepts_both_roots_and_redacts_new_key() {
     let rotation = root_ca.rotation.unwrap();
     assert!(root_ca.key_pem.is_empty() && rotation.key_pem.is_empty());
     assert_ne!(rotation.digest, root_ca.digest);
-    // This worker joins with the old token and is certified by the new root CA, while the manager still has an old certificate.
+    // This worker joins with the old token and is certified by the new root CA, while the manager
+    // still has an old certificate.
     let new_worker = join_worker(&first).await;
     assert_eq!(new_worker.identity().issuer_digest(), rotation.digest);
     for credentials in [&old_worker, &new_worker] {

@@ -66,7 +66,8 @@ impl MembershipService {
         let members = self.managers.members();
         check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
 
-        // Set the desired role first. A removed replica tries to rejoin, which is rejected only if its desired role is worker.
+        // Set the desired role first. A removed replica tries to rejoin, which is rejected only if
+        // its desired role is worker.
         self.set_desired_worker(node_id, |_| {}).await?;
 
         // The leader cannot remove itself, so the client must retry with the next one.

@@ -225,7 +225,8 @@ fn exec_option(option: &str) -> Outcome {
     }
 }
 
-/// Converts Unix sockets. TCP addresses are skipped, because the clients' certificates would not be valid.
+/// Converts Unix sockets. TCP addresses are skipped, because the clients' certificates would not be
+/// valid.
 fn hosts(hosts: &[String]) -> Vec<Outcome> {
     let mut sockets = Strings::new();
     let mut outcomes = Vec::new();

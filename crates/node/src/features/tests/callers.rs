@@ -26,7 +26,8 @@ const NODE_SERVICES: [&str; 8] = [
 /// A stream that is still open after this time is considered authorized.
 const STREAM_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Returns each kind of caller with the roles it satisfies. `identity` is the manager's `NODE_ID/CLUSTER_ID`.
+/// Returns each kind of caller with the roles it satisfies. `identity` is the manager's
+/// `NODE_ID/CLUSTER_ID`.
 fn callers(identity: &str) -> Vec<(&'static str, Caller, &'static [RequiredRole])> {
     use RequiredRole::{Admins, Anyone, Nodes, Operators, RaftPeers, Viewers};
     let node = |id: &str, role, cluster: &str| Caller::Node {
@@ -108,7 +109,8 @@ pub(super) async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option
     }
 }
 
-/// Returns the authorization error, or `None` if the caller was authorized, regardless of the RPC's result.
+/// Returns the authorization error, or `None` if the caller was authorized, regardless of the RPC's
+/// result.
 fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
     let status = status?;
     // These handlers perform additional permission checks.

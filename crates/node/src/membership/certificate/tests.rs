@@ -1,4 +1,5 @@
-//! Tests against a real manager over real connections. Elapsed time is simulated with backdated certificates.
+//! Tests against a real manager over real connections. Elapsed time is simulated with backdated
+//! certificates.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,5 +1,6 @@
-//! Database file with space preallocated beyond its end, so that it can grow after other files have filled the disk.
-//! Once that space is exhausted, writes block instead of failing, because redb never retries after an I/O error.
+//! Database file with space preallocated beyond its end, so that it can grow after other files have
+//! filled the disk. Once that space is exhausted, writes block instead of failing, because redb
+//! never retries after an I/O error.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,16 +17,17 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use swarm_disk::{DiskSpace, is_full, with_reserved_space};
 
-/// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log size that is allowed on
-/// a full disk.
+/// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log
+/// size that is allowed on a full disk.
 const PREALLOCATE_BYTES: u64 = 64 << 20;
 /// Divisor of the total disk size that caps the preallocation.
 const PREALLOCATE_DIVISOR: u64 = 8;
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Maximum time to wait for disk space while opening the database, which may write to repair it. After the timeout, the
-/// daemon exits and the service manager restarts it, so it can be stopped between attempts.
+/// Maximum time to wait for disk space while opening the database, which may write to repair it.
+/// After the timeout, the daemon exits and the service manager restarts it, so it can be stopped
+/// between attempts.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Policy and status for writes on a full disk.
@@ -57,7 +59,8 @@ impl FullDiskPolicy {
         self.preallocation_failed.load(Ordering::Acquire)
     }
 
-    /// Retries `write` until disk space is available. Returns the disk-full error once the maximum wait has elapsed.
+    /// Retries `write` until disk space is available. Returns the disk-full error once the maximum
+    /// wait has elapsed.
     fn retry_write(
         &self,
         path: &Path,
@@ -102,8 +105,9 @@ impl PreallocatedFile {
         Ok(opened)
     }
 
-    /// Preallocates space for the file. Takes at most half of the free space, so that other files can still be written,
-    /// but may always grow back to `previous_bytes`, its allocation before a truncation.
+    /// Preallocates space for the file. Takes at most half of the free space, so that other files
+    /// can still be written, but may always grow back to `previous_bytes`, its allocation before a
+    /// truncation.
     fn preallocate(&self, previous_bytes: u64) {
         let Ok(space) = DiskSpace::measure(&self.path) else { return };
         let allocated = allocated_bytes(&self.path);

@@ -1,5 +1,5 @@
-//! In-memory file that records the order of pending writes and syncs, so that it can compute the result of a power loss
-//! at any point.
+//! In-memory file that records the order of pending writes and syncs, so that it can compute the
+//! result of a power loss at any point.
 
 use std::io;
 use std::sync::Arc;
@@ -96,7 +96,8 @@ impl VolatileFile {
         self.state().powered_off = true;
     }
 
-    /// Returns the file content after a power loss at a random point since the last [`Self::persist`].
+    /// Returns the file content after a power loss at a random point since the last
+    /// [`Self::persist`].
     pub(crate) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.state();
         let mut image = state.durable.clone();

@@ -1,7 +1,7 @@
 //! Follower-side election timer. The caller supplies the current time and the random jitter.
 //!
-//! Only time during which this member was running is counted. A member that was not scheduled for two seconds could not
-//! receive heartbeats, so that time is no evidence of a leader failure.
+//! Only time during which this member was running is counted. A member that was not scheduled for
+//! two seconds could not receive heartbeats, so that time is no evidence of a leader failure.
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ impl FollowerTimer {
         self.restart(now);
     }
 
-    /// Restarts the timer after voting for another candidate or stepping down, so that the candidate has time to win.
+    /// Restarts the timer after voting for another candidate or stepping down, so that the
+    /// candidate has time to win.
     pub(super) fn clear_leader(&mut self, now: Instant) {
         self.has_leader = false;
         self.restart(now);
@@ -60,7 +61,8 @@ impl FollowerTimer {
         self.last_tick = now;
     }
 
-    /// Advances the timer and returns whether to start an election. `jitter` generates the jitter for the next timeout.
+    /// Advances the timer and returns whether to start an election. `jitter` generates the jitter
+    /// for the next timeout.
     pub(super) fn advance(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
         self.elapsed += self.active_time(now);
         self.last_tick = now;
@@ -98,7 +100,8 @@ impl FollowerTimer {
         }
     }
 
-    /// Returns the part of the time since the last tick during which this member could receive heartbeats.
+    /// Returns the part of the time since the last tick during which this member could receive
+    /// heartbeats.
     fn active_time(&self, now: Instant) -> Duration {
         (now - self.last_tick).min(self.timeouts.max_tick())
     }
@@ -117,8 +120,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Returns the time from the last leader contact to the next election, with a jitter of 0.5 and every wakeup delayed
-    /// by `wakeup_delay`.
+    /// Returns the time from the last leader contact to the next election, with a jitter of 0.5 and
+    /// every wakeup delayed by `wakeup_delay`.
     fn time_to_election(
         follower: &mut FollowerTimer,
         last_contact: Instant,

@@ -1,5 +1,5 @@
-//! Leader-side timer. Tracks quorum heartbeat latency to derive the requested election timeout and to pause heartbeats
-//! after quorum loss. The caller supplies the current time.
+//! Leader-side timer. Tracks quorum heartbeat latency to derive the requested election timeout and
+//! to pause heartbeats after quorum loss. The caller supplies the current time.
 
 use std::time::Duration;
 
@@ -24,13 +24,15 @@ pub(super) struct LeaderTimer {
 }
 
 impl LeaderTimer {
-    /// Creates the timer for a newly elected leader, starting with the followers' current election timeout.
+    /// Creates the timer for a newly elected leader, starting with the followers' current election
+    /// timeout.
     pub(super) fn new(timeouts: Timeouts, now: Instant, election_timeout: Duration) -> Self {
         let max_latency = [election_timeout / LATENCY_FACTOR, Duration::ZERO];
         Self { timeouts, ack_age: Duration::ZERO, last_tick: now, max_latency, window_start: now }
     }
 
-    /// Records the age of the newest quorum-acknowledged heartbeat, or `None` if no heartbeat was acknowledged yet.
+    /// Records the age of the newest quorum-acknowledged heartbeat, or `None` if no heartbeat was
+    /// acknowledged yet.
     pub(super) fn tick(&mut self, now: Instant, ack_age: Option<Duration>) {
         if now - self.window_start >= LATENCY_WINDOW {
             self.max_latency = [Duration::ZERO, self.max_latency[0]];
@@ -38,8 +40,8 @@ impl LeaderTimer {
         }
 
         let ack_age = ack_age.unwrap_or_else(|| self.current_ack_age(now));
-        // The age grows until an acknowledgment arrives. A gap above the maximum timeout is an outage and is not
-        // recorded as latency.
+        // The age grows until an acknowledgment arrives. A gap above the maximum timeout is an
+        // outage and is not recorded as latency.
         if ack_age < self.ack_age && self.ack_age <= self.timeouts.max_timeout() {
             self.max_latency[0] = self.max_latency[0].max(self.ack_age);
         }
@@ -59,9 +61,10 @@ impl LeaderTimer {
         self.current_ack_age(now) < Timeouts::leader_stickiness(self.election_timeout())
     }
 
-    /// Returns whether heartbeats are paused. After quorum loss, the followers that are still reachable may be needed to
-    /// elect a new leader, but they do not vote while they receive heartbeats. The leader therefore alternates between
-    /// pausing and sending, for one election timeout each.
+    /// Returns whether heartbeats are paused. After quorum loss, the followers that are still
+    /// reachable may be needed to elect a new leader, but they do not vote while they receive
+    /// heartbeats. The leader therefore alternates between pausing and sending, for one election
+    /// timeout each.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
         let period = self.timeouts.with_jitter(self.election_timeout(), 1.0);
         let periods = self.current_ack_age(now).as_nanos() / period.as_nanos().max(1);
@@ -87,8 +90,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Simulates `seconds` of leadership with the specified heartbeat latency and one heartbeat in flight at a time.
-    /// Returns the end time.
+    /// Simulates `seconds` of leadership with the specified heartbeat latency and one heartbeat in
+    /// flight at a time. Returns the end time.
     fn run_leader(
         leader: &mut LeaderTimer,
         from: Instant,

@@ -16,9 +16,9 @@ const MAX_BACKOFF_FACTOR: u32 = 4;
 
 /// Base timeouts of a healthy group.
 ///
-/// The election timeout is the minimum time without leader contact before a member starts an election. If the leader
-/// extends it, the upper bound grows by the same factor. Each member picks a random value between the two bounds to
-/// avoid split votes.
+/// The election timeout is the minimum time without leader contact before a member starts an
+/// election. If the leader extends it, the upper bound grows by the same factor. Each member picks
+/// a random value between the two bounds to avoid split votes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
     /// Interval between heartbeats.
@@ -38,8 +38,8 @@ impl Timeouts {
         self.election_range.0 * MAX_TIMEOUT_FACTOR
     }
 
-    /// Returns the maximum time that one tick of a follower counts toward its timeout. A follower whose tick is later
-    /// than that was not running.
+    /// Returns the maximum time that one tick of a follower counts toward its timeout. A follower
+    /// whose tick is later than that was not running.
     pub(crate) fn max_tick(&self) -> Duration {
         self.election_range.0 * 3 / 10
     }
@@ -59,7 +59,8 @@ impl Timeouts {
         Backoff::new(first, first * MAX_BACKOFF_FACTOR).delay(attempts)
     }
 
-    /// Returns the time after the last leader contact during which followers reject other candidates.
+    /// Returns the time after the last leader contact during which followers reject other
+    /// candidates.
     pub(crate) fn leader_stickiness(election_timeout: Duration) -> Duration {
         election_timeout * 3 / 4
     }

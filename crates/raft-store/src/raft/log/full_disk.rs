@@ -1,5 +1,5 @@
-//! Log behavior on a full disk. New entries must fit in the preallocated space, and part of that space is reserved for
-//! critical writes.
+//! Log behavior on a full disk. New entries must fit in the preallocated space, and part of that
+//! space is reserved for critical writes.
 
 use std::sync::atomic::Ordering;
 
@@ -11,8 +11,9 @@ const SPACE_AMPLIFICATION: u64 = 3;
 const HEADROOM_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Returns whether more entries can be accepted. `writable_bytes` is only set if the disk is full, and is the space
-    /// that can still be written. In that case, space must remain for votes and the purge marker.
+    /// Returns whether more entries can be accepted. `writable_bytes` is only set if the disk is
+    /// full, and is the space that can still be written. In that case, space must remain for votes
+    /// and the purge marker.
     pub(crate) fn has_capacity(&self, writable_bytes: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
         if backend.is_waiting_for_space() {
@@ -40,8 +41,8 @@ impl Log {
     }
 }
 
-/// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus `free_bytes` of free
-/// disk space.
+/// Returns whether a log with `entry_bytes` of entries can grow within its `allocated` bytes plus
+/// `free_bytes` of free disk space.
 fn fits(entry_bytes: u64, allocated: u64, free_bytes: u64) -> bool {
     entry_bytes.saturating_mul(SPACE_AMPLIFICATION).saturating_add(HEADROOM_BYTES)
         <= allocated.saturating_add(free_bytes)

@@ -41,7 +41,8 @@ impl EntrySizes {
         self.sizes.iter().skip(skipped).map(|size| *size as u64).sum()
     }
 
-    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if the log already fits.
+    /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if
+    /// the log already fits.
     pub(super) fn purge_index_to_fit(&self, bytes: u64) -> Option<u64> {
         let mut remaining = bytes;
         for (offset, size) in self.sizes.iter().enumerate().rev() {

@@ -24,7 +24,8 @@ const MAX_BATCH_JOBS: usize = 1024;
 pub(super) enum Job {
     Append(Vec<Entry>, IOFlushed<Types>),
     Change(Vec<Change>, oneshot::Sender<io::Result<()>>),
-    /// Re-encrypts one batch of entries starting at this index. Responds with the index at which to continue.
+    /// Re-encrypts one batch of entries starting at this index. Responds with the index at which to
+    /// continue.
     Reseal(u64, oneshot::Sender<io::Result<Option<u64>>>),
     Stop(oneshot::Sender<()>),
 }
@@ -54,7 +55,8 @@ pub(super) struct Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // redb panics on some kinds of corruption. Report the failure, so that callers do not wait forever.
+        // redb panics on some kinds of corruption. Report the failure, so that callers do not wait
+        // forever.
         if std::thread::panicking() {
             let message = format!("{}: log writer panicked", self.backend.path().display());
             self.fail(&io::Error::other(message));

@@ -1,4 +1,5 @@
-//! Bit flip tests for a small log and snapshot. Every flip must be detected or harmless, and must never return wrong data.
+//! Bit flip tests for a small log and snapshot. Every flip must be detected or harmless, and must
+//! never return wrong data.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -54,7 +55,8 @@ impl FlippedFile {
     }
 }
 
-/// Splits a byte range by page. Yields the page number, the range within the page and the offset within the input range.
+/// Splits a byte range by page. Yields the page number, the range within the page and the offset
+/// within the input range.
 fn page_ranges(offset: usize, length: usize) -> impl Iterator<Item = (usize, Range<usize>, usize)> {
     let end = offset + length;
     (offset / PAGE_SIZE..end.div_ceil(PAGE_SIZE)).map(move |page| {
@@ -109,8 +111,8 @@ impl StorageBackend for FlippedFile {
     }
 }
 
-/// Returns the offsets to flip: every byte of nonzero sectors and one byte of each other sector. If `SWARM_CRASH_CYCLES`
-/// is set, uses pages instead of sectors.
+/// Returns the offsets to flip: every byte of nonzero sectors and one byte of each other sector. If
+/// `SWARM_CRASH_CYCLES` is set, uses pages instead of sectors.
 fn flip_positions(original: &[u8]) -> Vec<usize> {
     let exhaustive = std::env::var_os("SWARM_CRASH_CYCLES").is_some();
     let size = if exhaustive { PAGE_SIZE } else { SECTOR_SIZE };

@@ -1,4 +1,5 @@
-//! Crash tests: kill a process at random times under load and verify that acknowledged writes survive.
+//! Crash tests: kill a process at random times under load and verify that acknowledged writes
+//! survive.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -11,7 +12,8 @@ use swarm_api::time::UnixTime;
 
 use super::*;
 
-/// Environment variable that makes the test binary run as the child process, with its store in the given directory.
+/// Environment variable that makes the test binary run as the child process, with its store in the
+/// given directory.
 const DIR_ENV: &str = "SWARM_RAFT_STORE_CRASH_DIR";
 const BACKEND_ENV: &str = "SWARM_RAFT_STORE_CRASH_BACKEND";
 /// Number of concurrent writers in the child process.
@@ -20,7 +22,8 @@ const WRITERS: usize = 6;
 const CYCLES: u64 = 100;
 /// Number of stores tested in parallel, because a cycle mostly waits.
 const WORKERS: u64 = 4;
-/// Kill delays in milliseconds. Early kills hit startup and recovery; late kills follow the first write.
+/// Kill delays in milliseconds. Early kills hit startup and recovery; late kills follow the first
+/// write.
 const EARLY_KILL_MS: std::ops::Range<u64> = 0..160;
 const LATE_KILL_MS: std::ops::Range<u64> = 0..40;
 
@@ -112,7 +115,8 @@ async fn reopen(dir: &Path, backend: Backend) -> Replica {
     replica
 }
 
-/// Runs the child process. Prints the recovered counters, then writes and prints acknowledgments until it is killed.
+/// Runs the child process. Prints the recovered counters, then writes and prints acknowledgments
+/// until it is killed.
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn write_until_killed(dir: &Path) {
     let replica = reopen(dir, backend()).await;
@@ -163,8 +167,8 @@ impl AckTracker {
         *last_acked = n;
     }
 
-    /// Starts a child process and kills it after a random delay, measured either from startup (to hit recovery) or from
-    /// its first write.
+    /// Starts a child process and kills it after a random delay, measured either from startup (to
+    /// hit recovery) or from its first write.
     fn run_and_kill(&mut self, dir: &Path, backend: Backend, rng: &mut StdRng) {
         let early = rng.random_bool(0.5);
         let delay = rng.random_range(if early { EARLY_KILL_MS } else { LATE_KILL_MS });
@@ -194,7 +198,8 @@ impl AckTracker {
     }
 }
 
-/// Crashes one store `cycles` times and verifies the final state. Returns the number of acknowledged writes.
+/// Crashes one store `cycles` times and verifies the final state. Returns the number of
+/// acknowledged writes.
 fn run_worker(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut tracker = AckTracker::default();

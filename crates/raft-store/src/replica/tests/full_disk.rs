@@ -43,7 +43,8 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Writes 50 kB objects until a write is rejected. Returns the number of successful writes and the error.
+/// Writes 50 kB objects until a write is rejected. Returns the number of successful writes and the
+/// error.
 async fn write_until_rejected(replica: &Replica, max_writes: u8) -> (u8, Option<StoreError>) {
     for n in 0..max_writes {
         if let Err(error) = write_large(replica, &format!("s{n}"), 50_000).await {

@@ -50,7 +50,8 @@ impl MemoryDisk {
         self.0.lock().synced.clone()
     }
 
-    /// Returns the content after a power loss. Each unsynced write is randomly applied, lost or torn.
+    /// Returns the content after a power loss. Each unsynced write is randomly applied, lost or
+    /// torn.
     pub(super) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.0.lock();
         let mut image = state.synced.clone();

@@ -72,8 +72,9 @@ fn to_writes(step: &Step) -> Vec<WriteOp> {
     }
 }
 
-/// Commits random steps until the power fails. Returns the acknowledged state, the state including the interrupted
-/// commit, and the number of commits. Returns `None` if the power failed while opening the database.
+/// Commits random steps until the power fails. Returns the acknowledged state, the state including
+/// the interrupted commit, and the number of commits. Returns `None` if the power failed while
+/// opening the database.
 fn run_until_power_loss(
     disk: MemoryDisk,
     initial: Model,

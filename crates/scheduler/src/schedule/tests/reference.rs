@@ -1,4 +1,5 @@
-//! Compares `schedule` with a naive reference implementation that evaluates every node for every task.
+//! Compares `schedule` with a naive reference implementation that evaluates every node for every
+//! task.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use super::*;
 use crate::filter::Requirements;
 use crate::preference::label_path;
 
-/// Parameters of a service: index, memory reservation, constraint, spread levels, host port, max replicas per node and
-/// task count.
+/// Parameters of a service: index, memory reservation, constraint, spread levels, host port, max
+/// replicas per node and task count.
 type ServiceParams = (usize, i64, Option<bool>, usize, bool, u64, usize);
 
 const SPREAD_LABELS: [&str; 2] = ["node.labels.zone", "node.labels.rack"];

@@ -1,5 +1,5 @@
-//! Splits an endpoint into parts whose records are independent, so that a change to one task of a large service does not
-//! recompute the records of the others.
+//! Splits an endpoint into parts whose records are independent, so that a change to one task of a
+//! large service does not recompute the records of the others.
 
 use std::cmp::Ordering;
 
@@ -22,8 +22,9 @@ impl<'a> Part<'a> {
         std::iter::once(Self { backend: None, ..self }).chain(backends).collect()
     }
 
-    /// Returns the parts of this endpoint that `new` lacks, and the parts that `new` adds. The managers sort backends by
-    /// task ID. In any other order, some unchanged backends are listed as both removed and added.
+    /// Returns the parts of this endpoint that `new` lacks, and the parts that `new` adds. The
+    /// managers sort backends by task ID. In any other order, some unchanged backends are listed as
+    /// both removed and added.
     pub fn diff(self, new: Self) -> (Vec<Self>, Vec<Self>) {
         if self.has_ready != new.has_ready || !is_same_service(self.endpoint, new.endpoint) {
             return (self.all(), new.all());

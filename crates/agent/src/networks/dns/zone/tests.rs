@@ -159,7 +159,8 @@ fn removed_service_keeps_name_until_reused() {
     );
 }
 
-/// Generates endpoints from a small set of names, so that service names, aliases and hostnames collide.
+/// Generates endpoints from a small set of names, so that service names, aliases and hostnames
+/// collide.
 fn endpoint() -> impl Strategy<Value = EndpointAssignment> {
     let backend = (0u8..6, 0u8..4, 0u8..3).prop_map(|(address, host, state)| Backend {
         task_id: format!("t{address}"),
@@ -225,7 +226,8 @@ proptest! {
     }
 }
 
-/// Adds a container that `node` attached at store version `claimed_at`, with a public and a node-local name.
+/// Adds a container that `node` attached at store version `claimed_at`, with a public and a
+/// node-local name.
 fn attach(assignments: &mut Assignments, node: &str, claimed_at: u64, address: &str) {
     let container = Backend {
         node_id: node.into(),

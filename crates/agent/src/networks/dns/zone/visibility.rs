@@ -28,14 +28,15 @@ impl<'a> Visibility<'a> {
     /// Whether every container on the network resolves this service name, alias or hostname.
     pub fn is_exported(&self, name: &str) -> bool {
         let name = normalize_name(name);
-        // A hostname that contains dots is hidden from other stacks, because it could shadow an external host.
+        // A hostname that contains dots is hidden from other stacks, because it could shadow an
+        // external host.
         let is_safe_name = self.endpoint.stack.is_empty() || !name.contains('.');
         self.public_names.contains(&name) || (!self.endpoint.dns_scoped && is_safe_name)
     }
 
-    /// Returns whether a name that is not exported may still be resolved as a last resort, by containers that an admin
-    /// attached to the stack's own network. Such a name must not look like an external host or a name from another
-    /// stack.
+    /// Returns whether a name that is not exported may still be resolved as a last resort, by
+    /// containers that an admin attached to the stack's own network. Such a name must not look like
+    /// an external host or a name from another stack.
     pub fn is_fallback(&self, name: &str) -> bool {
         let may_be_foreign =
             name.contains('.') || (name.contains('_') && !self.endpoint.stack.is_empty());

@@ -150,7 +150,8 @@ mod tests {
     use super::*;
     use crate::test_server;
 
-    /// Returns a client of a server with the zone example.com, and the contents of the zone's records.
+    /// Returns a client of a server with the zone example.com, and the contents of the zone's
+    /// records.
     async fn fake(token: &str) -> (Cloudflare, Arc<Mutex<Vec<String>>>) {
         let records = Arc::new(Mutex::new(vec!["other".to_owned()]));
         let shared = records.clone();

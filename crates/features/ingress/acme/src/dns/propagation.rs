@@ -1,5 +1,5 @@
-//! Waits until the name servers serve a challenge record, because a failed validation ends the order and counts against
-//! a rate limit.
+//! Waits until the name servers serve a challenge record, because a failed validation ends the
+//! order and counts against a rate limit.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -135,7 +135,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server whose response to each query is the next of `values`. A name is served as a CNAME record.
+    /// Starts a server whose response to each query is the next of `values`. A name is served as a
+    /// CNAME record.
     async fn serve(values: &'static [&'static str]) -> String {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap().to_string();

@@ -44,7 +44,8 @@ impl Key {
         Ok(mac)
     }
 
-    /// Verifies the response to the request with `request_mac`. The MAC covers that of the request, which prevents replays.
+    /// Verifies the response to the request with `request_mac`. The MAC covers that of the request,
+    /// which prevents replays.
     pub fn verify(&self, encoded: &[u8], response: &Message, request_mac: &[u8]) -> io::Result<()> {
         // Without its DNSSEC feature, the library treats the signature as an ordinary record.
         let signature = response.additionals.last().and_then(|record| match &record.data {
@@ -72,7 +73,8 @@ impl Key {
     }
 }
 
-/// Returns the input of a response's MAC: the request's MAC, the response without its last record, and the TSIG fields.
+/// Returns the input of a response's MAC: the request's MAC, the response without its last record,
+/// and the TSIG fields.
 fn signed_data(
     encoded: &[u8],
     key_name: &Name,

@@ -19,7 +19,8 @@ impl Random {
     }
 }
 
-/// Behavior of a version. Latencies are distributed exponentially, except for a share that takes two seconds.
+/// Behavior of a version. Latencies are distributed exponentially, except for a share that takes
+/// two seconds.
 #[derive(Clone, Copy)]
 struct Version {
     errors: f64,
@@ -46,7 +47,8 @@ fn release(seed: u64, per_second: u32, stable: Version, canary: Version) -> Cana
     release_with(seed, per_second, |_, _| [stable, canary])
 }
 
-/// Like [`release`], with the stable and the new version chosen for each report period, by its number in the step.
+/// Like [`release`], with the stable and the new version chosen for each report period, by its
+/// number in the step.
 fn release_with(
     seed: u64,
     per_second: u32,

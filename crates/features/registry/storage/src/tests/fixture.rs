@@ -136,7 +136,8 @@ impl Registry {
         self.storage().expire(&self.rules, dry_run, self.now.get()).unwrap()
     }
 
-    /// Runs a sweep that calls `concurrently` while the garbage is hidden, and returns the number of deleted layers.
+    /// Runs a sweep that calls `concurrently` while the garbage is hidden, and returns the number
+    /// of deleted layers.
     pub fn sweep(&self, concurrently: impl FnOnce()) -> u64 {
         let before = self.stored_layers();
         let response = sweep::run(&self.storage().files, &self.uses, self.now.get(), concurrently);

@@ -1,4 +1,5 @@
-//! The format of cosign 3: a Sigstore bundle with a signed in-toto statement, stored as an OCI referrer.
+//! The format of cosign 3: a Sigstore bundle with a signed in-toto statement, stored as an OCI
+//! referrer.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ pub(crate) const MEDIA_TYPE_PREFIX: &str = "application/vnd.dev.sigstore.bundle"
 pub(crate) const EMPTY_MEDIA_TYPE: &str = "application/vnd.oci.empty.v1+json";
 const STATEMENT_MEDIA_TYPE: &str = "application/vnd.in-toto+json";
 const STATEMENT_TYPE: &str = "https://in-toto.io/Statement/v1";
-/// Distinguishes a signature from an attestation, which does not imply that its signer approves the image.
+/// Distinguishes a signature from an attestation, which does not imply that its signer approves the
+/// image.
 const PREDICATE_TYPE: &str = "https://sigstore.dev/cosign/sign/v1";
 const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
 const CONTENT_ANNOTATION: &str = "dev.sigstore.bundle.content";

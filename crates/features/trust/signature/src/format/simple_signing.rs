@@ -1,4 +1,5 @@
-//! The format of cosign 2: the layer is the signed payload, and its annotations contain the signature.
+//! The format of cosign 2: the layer is the signed payload, and its annotations contain the
+//! signature.
 
 use serde::{Deserialize, Serialize};
 use sigstore_verify::crypto::sha256;
@@ -78,7 +79,8 @@ struct Timestamp {
     token: TimestampToken,
 }
 
-/// Image configuration of a signature manifest. Some registries reject one that does not list the layers.
+/// Image configuration of a signature manifest. Some registries reject one that does not list the
+/// layers.
 #[derive(Serialize)]
 struct Config<'a> {
     architecture: &'a str,
@@ -141,7 +143,8 @@ fn annotation<'a>(layer: &'a SignatureLayer, name: &str) -> Option<&'a str> {
     layer.annotations.get(name).map(String::as_str).filter(|value| !value.is_empty())
 }
 
-/// Converts a keyless signature to a bundle. The certificate chain is omitted, because the trusted root contains it.
+/// Converts a keyless signature to a bundle. The certificate chain is omitted, because the trusted
+/// root contains it.
 fn to_bundle(
     layer: &SignatureLayer,
     certificate: &str,
@@ -160,7 +163,8 @@ fn to_bundle(
         material.timestamp_verification_data.rfc3161_timestamps.push(Rfc3161Timestamp::new(token));
     }
 
-    // Version 0.1 requires the promise of a log, and later versions require a proof of inclusion instead.
+    // Version 0.1 requires the promise of a log, and later versions require a proof of inclusion
+    // instead.
     let version =
         if material.tlog_entries.is_empty() { MediaType::Bundle0_3 } else { MediaType::Bundle0_1 };
     let digest =

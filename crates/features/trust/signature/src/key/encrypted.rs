@@ -1,4 +1,5 @@
-//! cosign's encrypted private keys: a NaCl secretbox whose key is derived from a password with scrypt.
+//! cosign's encrypted private keys: a NaCl secretbox whose key is derived from a password with
+//! scrypt.
 
 use crypto_secretbox::aead::Aead;
 use crypto_secretbox::{KeyInit, XSalsa20Poly1305};
@@ -8,9 +9,11 @@ use zeroize::Zeroizing;
 
 use crate::error::KeyError::{self, InvalidEncryption};
 
-/// Maximum product of the scrypt parameters, which bounds time and memory. Equals the strongest setting of cosign.
+/// Maximum product of the scrypt parameters, which bounds time and memory. Equals the strongest
+/// setting of cosign.
 const MAX_COST: u64 = (1 << 17) * 8;
-/// Maximum product of the parameters `r` and `p`, which determines how often the salt is hashed. cosign uses 8.
+/// Maximum product of the parameters `r` and `p`, which determines how often the salt is hashed.
+/// cosign uses 8.
 const MAX_BLOCKS: u32 = 256;
 
 #[derive(Deserialize)]

@@ -14,7 +14,8 @@ use crate::error::KeyError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     der: DerPublicKey,
-    /// The schemes with which cosign releases and key management services sign for this type of key.
+    /// The schemes with which cosign releases and key management services sign for this type of
+    /// key.
     schemes: &'static [SigningScheme],
 }
 
@@ -74,7 +75,8 @@ impl PublicKey {
             }
         }
 
-        // cosign 2 uses SHA-256 with every curve, but the Sigstore library has no such scheme for P-521.
+        // cosign 2 uses SHA-256 with every curve, but the Sigstore library has no such scheme for
+        // P-521.
         if !self.schemes.contains(&SigningScheme::EcdsaP521Sha512) {
             return false;
         }

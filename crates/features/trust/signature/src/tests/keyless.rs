@@ -1,4 +1,5 @@
-//! Keyless signatures, recorded as described in `testdata/README.md`. Their certificates have expired.
+//! Keyless signatures, recorded as described in `testdata/README.md`. Their certificates have
+//! expired.
 
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -29,7 +29,8 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Moves the calling thread, and thereby the threads and processes that it starts, to a new network namespace.
+    /// Moves the calling thread, and thereby the threads and processes that it starts, to a new
+    /// network namespace.
     pub async fn start() -> Self {
         unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace requires root");
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());

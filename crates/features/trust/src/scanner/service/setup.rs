@@ -1,4 +1,5 @@
-//! Changes the configuration of the scanners. The leader runs them first, so that a broken setup is never stored.
+//! Changes the configuration of the scanners. The leader runs them first, so that a broken setup is
+//! never stored.
 
 use http::Uri;
 use swarm_access::error::ApiError;
@@ -116,7 +117,8 @@ async fn prepare_tool(
     Ok(Some(ScannerTool { version, ..tool }))
 }
 
-/// Returns `stored` with the scanners and the database that `change` has, and with `database_url` if it is set.
+/// Returns `stored` with the scanners and the database that `change` has, and with `database_url`
+/// if it is set.
 fn merge(
     stored: Option<ScannerConfig>,
     change: ScannerConfig,
@@ -143,7 +145,8 @@ fn merge(
     Ok(config)
 }
 
-/// Accepts an empty URL, which disables updates. Every client can read the URL, so it must not have credentials.
+/// Accepts an empty URL, which disables updates. Every client can read the URL, so it must not have
+/// credentials.
 fn validate_url(url: &str) -> Result<(), ApiError> {
     if url.is_empty() || (url.len() <= MAX_URL_LEN && url.parse().is_ok_and(is_plain_http_url)) {
         return Ok(());

@@ -13,7 +13,8 @@ use super::*;
 use crate::admission::{Admission, ImageVerifier, Review, ScanVerdicts};
 use crate::vulnerability::InventoryError;
 
-/// Images are identified by the digit that makes up their digest. Tags that are not listed point to `a`.
+/// Images are identified by the digit that makes up their digest. Tags that are not listed point to
+/// `a`.
 #[derive(Default)]
 pub struct Images {
     pub tags: BTreeMap<String, char>,

@@ -48,8 +48,8 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     check_load_balancing(endpoint)
 }
 
-/// Validates a port that uses the PROXY protocol. The header is added per target port, so no other TCP port may have the
-/// same target. `tcp_targets` counts the service's TCP ports by target port.
+/// Validates a port that uses the PROXY protocol. The header is added per target port, so no other
+/// TCP port may have the same target. `tcp_targets` counts the service's TCP ports by target port.
 fn check_proxy_protocol(
     port: &PortConfig,
     tcp_targets: &HashMap<u32, usize>,

@@ -6,7 +6,8 @@ use swarm_orchestrator::cron::CronSchedule;
 
 use super::invalid;
 
-/// Maximum number of finished runs retained per job. Each retained run also keeps its tasks in the store.
+/// Maximum number of finished runs retained per job. Each retained run also keeps its tasks in the
+/// store.
 const MAX_RETAINED_RUNS: u32 = 100;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {

@@ -1,4 +1,5 @@
-//! Size limits for service specs. Each task embeds most of the spec, and every manager stores every task.
+//! Size limits for service specs. Each task embeds most of the spec, and every manager stores every
+//! task.
 
 use prost::Message;
 use swarm_access::error::ApiError;

@@ -3,8 +3,8 @@
 use swarm_access::error::ApiError;
 use swarm_api::NetworkAttachmentConfig;
 
-/// Prefix of the driver options that Docker recognizes. Other options have no effect in Docker either and only produce a
-/// warning.
+/// Prefix of the driver options that Docker recognizes. Other options have no effect in Docker
+/// either and only produce a warning.
 const DOCKER_OPTION_PREFIX: &str = "com.docker.";
 
 pub fn check(networks: &[NetworkAttachmentConfig]) -> Result<(), ApiError> {

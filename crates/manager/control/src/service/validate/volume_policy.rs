@@ -9,7 +9,8 @@ use swarm_spec::volume::policy::{self, BackupPolicy};
 use super::invalid;
 use crate::volume::users::unmanaged_reason;
 
-/// Validates the policies of all mounts. The existence of the backup targets is checked in the transaction.
+/// Validates the policies of all mounts. The existence of the backup targets is checked in the
+/// transaction.
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let mut with_backups = Vec::new();

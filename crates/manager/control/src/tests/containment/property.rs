@@ -27,8 +27,8 @@ enum Message {
     Register(NodeDescription),
     /// A heartbeat with a new description and the resource usage of the task on the indexed node.
     Heartbeat(NodeDescription, usize),
-    /// A task status. The first index selects the node whose task is reported; the second selects the node whose
-    /// container ID the status claims.
+    /// A task status. The first index selects the node whose task is reported; the second selects
+    /// the node whose container ID the status claims.
     Status(usize, usize, TaskState),
     Attach(Vec<ContainerAttachment>),
     NetworksApplied(u64),

@@ -1,5 +1,5 @@
-//! Property test: no sequence of operator requests changes how another stack's names resolve, whether these names are
-//! created before or after the requests.
+//! Property test: no sequence of operator requests changes how another stack's names resolve,
+//! whether these names are created before or after the requests.
 
 use proptest::prelude::*;
 use proptest::sample::select;

@@ -101,7 +101,8 @@ async fn versions_are_collected_when_nothing_can_restore_them() {
     let stored_data = |view: &swarm_raft_store::View, data: &str| {
         view.all::<Secret>().any(|secret| secret.spec.as_ref().unwrap().data == data.as_bytes())
     };
-    // The task uses version 1, the service's history has version 3, and no deployment declared the last secret.
+    // The task uses version 1, the service's history has version 3, and no deployment declared the
+    // last secret.
     let retained = ["1", "2", "3", "4", "x"].map(|data| stored_data(&view, data));
     assert_eq!(retained, [true, false, true, true, true]);
     context.write(|tx| Ok(tx.remove::<Task>(Id::new("t1"))?)).await.unwrap();

@@ -6,7 +6,8 @@ use futures::future::BoxFuture;
 
 use super::*;
 
-/// Treats `RECIPIENT:PLAINTEXT` as a file that is encrypted to the recipient, which equals its private key.
+/// Treats `RECIPIENT:PLAINTEXT` as a file that is encrypted to the recipient, which equals its
+/// private key.
 struct FakeSops;
 
 impl Sops for FakeSops {

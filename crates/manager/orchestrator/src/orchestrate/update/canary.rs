@@ -1,8 +1,9 @@
-//! Canary releases: runs tasks of the new version in addition to the stable ones, and applies the verdict of each step.
+//! Canary releases: runs tasks of the new version in addition to the stable ones, and applies the
+//! verdict of each step.
 //!
-//! Canary tasks have slots of their own, so restarts and drains treat both versions independently. The promotion moves them to
-//! the regular slots, where they are the first replacements of an ordinary rolling update.
-//! The canary analysis supplies the verdicts.
+//! Canary tasks have slots of their own, so restarts and drains treat both versions independently.
+//! The promotion moves them to the regular slots, where they are the first replacements of an
+//! ordinary rolling update. The canary analysis supplies the verdicts.
 
 mod tasks;
 
@@ -17,7 +18,8 @@ use crate::orchestrate::depends_on;
 use crate::pass::Pass;
 use crate::slot::replicas;
 
-/// Applies a pending verdict or promotion, and starts and stops canary tasks. Returns the service as updated.
+/// Applies a pending verdict or promotion, and starts and stops canary tasks. Returns the service
+/// as updated.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: Service) -> Service {
     let mut service = latest(pass, service);
     if service.canary.is_some() {
@@ -25,7 +27,8 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: Service) -> Service {
         service = latest(pass, service);
     }
 
-    // This depends only on the stored state, because a large plan may commit the service without all of its tasks.
+    // This depends only on the stored state, because a large plan may commit the service without
+    // all of its tasks.
     tasks::release_obsolete(pass, &service);
     if let (Some(state), Some(config)) = (&service.canary, service.canary_config()) {
         super::adopt_matching_tasks(pass, &service);
@@ -40,7 +43,8 @@ fn latest(pass: &Pass<'_>, service: Service) -> Service {
     pass.service(service.id()).cloned().unwrap_or(service)
 }
 
-/// Returns the service from which regular tasks are created during a canary release, or `None` if there is no release.
+/// Returns the service from which regular tasks are created during a canary release, or `None` if
+/// there is no release.
 pub(crate) fn stable_service(service: &Service) -> Option<Service> {
     service.canary.as_ref()?;
     let task = service.previous_spec.as_ref()?.task.clone();
@@ -88,7 +92,8 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
             return set_status(pass, service, UpdateState::UpdatePaused, &message);
         }
         Some(CanaryVerdict::Fail | CanaryVerdict::InsufficientTraffic) => {
-            // If the rollback is not possible, the stored failure keeps the version from receiving requests.
+            // If the rollback is not possible, the stored failure keeps the version from receiving
+            // requests.
             state.set_verdict(CanaryVerdict::Fail);
             service.canary = Some(state);
             return start_rollback(pass, service, &reason);

@@ -71,7 +71,8 @@ impl RollingUpdate<'_> {
         }
     }
 
-    /// Returns whether the task terminated unexpectedly, before running or within the monitor period.
+    /// Returns whether the task terminated unexpectedly, before running or within the monitor
+    /// period.
     fn is_failure(&self, task: &Task) -> bool {
         if !self_terminated(task) {
             return false;
@@ -85,7 +86,8 @@ impl RollingUpdate<'_> {
         run_time <= self.monitor_period()
     }
 
-    /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
+    /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and
+    /// otherwise pauses the update.
     pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &Id<Task>) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
@@ -104,7 +106,8 @@ impl RollingUpdate<'_> {
     }
 }
 
-/// Restores the previous spec, or pauses the update if that spec refers to a removed object or violates the trust policy.
+/// Restores the previous spec, or pauses the update if that spec refers to a removed object or
+/// violates the trust policy.
 pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     let Some(previous) = service.previous_spec.clone() else { return };
     let obstacle = reference::find_missing(pass, &previous)

@@ -1,4 +1,5 @@
-//! Restores the routes of a service in an automatic rollback, which does not pass through the control API.
+//! Restores the routes of a service in an automatic rollback, which does not pass through the
+//! control API.
 
 use swarm_api::{Cluster, HttpSettings, Network, Service};
 use swarm_spec::route::RouteIndex;
@@ -18,8 +19,9 @@ pub enum RestoreError {
     PortConflict { port: u32, service: String },
 }
 
-/// Updates the state that is derived from the routes and labels of `restored`, which replaces `failed`. Changes nothing and
-/// returns the conflict if another service has taken over one of the routes, or if the ingress could not serve them.
+/// Updates the state that is derived from the routes and labels of `restored`, which replaces
+/// `failed`. Changes nothing and returns the conflict if another service has taken over one of the
+/// routes, or if the ingress could not serve them.
 pub fn restore(
     pass: &mut Pass<'_>,
     failed: &Service,
@@ -58,7 +60,8 @@ pub fn restore(
     Ok(())
 }
 
-/// Rejects routes without an ingress network, and new conflicts between published ports and the ports of the proxy.
+/// Rejects routes without an ingress network, and new conflicts between published ports and the
+/// ports of the proxy.
 fn check_ingress(
     pass: &Pass<'_>,
     settings: &HttpSettings,

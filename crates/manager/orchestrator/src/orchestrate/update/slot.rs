@@ -48,8 +48,8 @@ impl SlotUpdate {
     }
 }
 
-/// Returns the service's slots, excluding canary slots and global slots on nodes that are down. `started_index` is the store
-/// version at which the update started.
+/// Returns the service's slots, excluding canary slots and global slots on nodes that are down.
+/// `started_index` is the store version at which the update started.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
     let mut updates = Vec::new();
     for (slot, tasks) in tasks_by_slot(pass, service.id()) {

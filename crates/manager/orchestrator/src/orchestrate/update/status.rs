@@ -28,8 +28,8 @@ pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason:
     }
 }
 
-/// Returns a message suffix that explains why a start-first update fell back to stop-first, or an empty string. The
-/// earliest reason is used.
+/// Returns a message suffix that explains why a start-first update fell back to stop-first, or an
+/// empty string. The earliest reason is used.
 pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     if service.update_config().is_none_or(|c| c.order() != UpdateOrder::StartFirst) {
         return String::new();
@@ -59,7 +59,8 @@ pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState,
     pass.put_service(service);
 }
 
-/// Returns the update status after a transition to `state`. The start time is reset only when an update or rollback starts.
+/// Returns the update status after a transition to `state`. The start time is reset only when an
+/// update or rollback starts.
 fn next_status(pass: &Pass<'_>, service: &Service, state: UpdateState) -> UpdateStatus {
     let now = Some(pass.now.into());
     let is_start = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);

@@ -17,7 +17,8 @@ fn copy_of(volume: &Volume, generation: u64) -> LocalVolume {
 
 #[test]
 fn adopts_the_best_unmanaged_volume() {
-    // Each case: the nodes that are down, a constraint, and the expected owner. The volume on `c` is the largest.
+    // Each case: the nodes that are down, a constraint, and the expected owner. The volume on `c`
+    // is the largest.
     for (down, constraint, owner) in [
         (&[][..], "node.id!=x", "c"),
         (&["c"], "node.id!=x", "b"),

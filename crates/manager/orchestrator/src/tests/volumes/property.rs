@@ -1,4 +1,5 @@
-//! Property test that applies random events to stateful services that share a volume, using incremental passes.
+//! Property test that applies random events to stateful services that share a volume, using
+//! incremental passes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -62,7 +63,8 @@ fn apply_event(world: &mut World, event: &Event) {
     }
 }
 
-/// Checks that every assigned task that should run uses the current copy, or waits for the staged one.
+/// Checks that every assigned task that should run uses the current copy, or waits for the staged
+/// one.
 fn check_bindings(world: &World) {
     let volume = world.volume("data");
     let staged = volume.operation.as_ref().map(|op| (&op.node_id, op.generation));

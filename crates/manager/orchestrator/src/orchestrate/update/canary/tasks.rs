@@ -27,8 +27,9 @@ fn is_serving(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run() && task_availability(pass, task) == SlotAvailability::Serving
 }
 
-/// Returns whether there is a version to compare with. A service that has just been scaled up may have no tasks yet, but one
-/// whose tasks cannot run has nothing to lose, and the update is probably the fix.
+/// Returns whether there is a version to compare with. A service that has just been scaled up may
+/// have no tasks yet, but one whose tasks cannot run has nothing to lose, and the update is
+/// probably the fix.
 pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
     if regular_tasks(pass, service).next().is_none() {
         return true;
@@ -46,7 +47,8 @@ pub fn serving_count(pass: &Pass<'_>, service: &Service) -> u64 {
     canary_tasks(pass, service).filter(|task| is_serving(pass, task)).count() as u64
 }
 
-/// Describes the last failure if more canary tasks have failed than the update tolerates. The steps extend the monitor period.
+/// Describes the last failure if more canary tasks have failed than the update tolerates. The steps
+/// extend the monitor period.
 pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let failed: Vec<&Task> = canary_tasks(pass, service).filter(|t| self_terminated(t)).collect();
     let last = failed.iter().max_by_key(|task| pass.creation_order(task))?;
@@ -55,8 +57,9 @@ pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
     (ratio > tolerated).then(|| last.describe_failure())
 }
 
-/// Handles the canary tasks that are not part of a release in progress. The running tasks of a promoted version become regular
-/// tasks, and all others stop. Their history is kept for as long as the regular slot with the same number exists.
+/// Handles the canary tasks that are not part of a release in progress. The running tasks of a
+/// promoted version become regular tasks, and all others stop. Their history is kept for as long as
+/// the regular slot with the same number exists.
 pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     let obsolete: Vec<Task> = pass
         .tasks_of_service(service.id())
@@ -81,7 +84,8 @@ pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Adds or removes canary slots until there are `target`. They get the numbers of regular slots, which they later replace.
+/// Adds or removes canary slots until there are `target`. They get the numbers of regular slots,
+/// which they later replace.
 pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
     let target = usize::try_from(target).unwrap_or(usize::MAX);
     let regular: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
