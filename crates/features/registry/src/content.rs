@@ -2,7 +2,7 @@
 //! which images are in use, and the node that runs the registry changes its files.
 
 pub(crate) mod collection;
-pub mod retention;
+pub mod retention_rules;
 pub(crate) mod storage;
 pub(crate) mod uses;
 

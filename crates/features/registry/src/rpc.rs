@@ -32,13 +32,13 @@ swarm_control::control_service! {
         content::collect_garbage,
         audit |request, _| if request.dry_run { "registry (dry run)" } else { "registry" }.into();
     set_retention_rule(SetRetentionRuleRequest) -> RetentionResponse =
-        content::retention::set_rule,
+        content::retention_rules::set_rule,
         audit |request, _|
             format!("retention rule {}", request.rule.as_ref().map_or("", |rule| &rule.prefix));
     remove_retention_rule(RemoveRetentionRuleRequest) -> RetentionResponse =
-        content::retention::remove_rule,
+        content::retention_rules::remove_rule,
         audit |request, _| format!("retention rule {}", request.prefix);
     set_retention_schedule(SetRetentionScheduleRequest) -> RetentionResponse =
-        content::retention::set_schedule,
+        content::retention_rules::set_schedule,
         audit |_, _| "registry".into();
 }

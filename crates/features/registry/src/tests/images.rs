@@ -4,7 +4,7 @@ use swarm_api::time::{UnixTime, to_proto};
 
 use super::*;
 use crate::content::collection::next_due;
-use crate::content::{parse_name, retention, uses};
+use crate::content::{parse_name, retention_rules, uses};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -78,7 +78,7 @@ async fn rules_are_validated_and_replaced_by_prefix() {
     let set = async |prefix: &str, keep_last, pattern: &str| {
         let (prefix, keep_tags) = (prefix.into(), vec![pattern.into()]);
         let rule = Some(RetentionRule { prefix, keep_last, keep_tags, keep_within: None });
-        retention::set_rule(&context, SetRetentionRuleRequest { rule }).await
+        retention_rules::set_rule(&context, SetRetentionRuleRequest { rule }).await
     };
     for (prefix, keep_last, pattern, expected) in [
         ("shop:1", 1, "v*", "invalid prefix"),
@@ -95,9 +95,12 @@ async fn rules_are_validated_and_replaced_by_prefix() {
     assert_eq!(stored.rules.iter().map(|rule| rule.keep_last).collect::<Vec<_>>(), [2]);
     assert_eq!(next_due(&stored), Some(context.clock.now() + 24 * HOUR));
     let request = RemoveRetentionRuleRequest { prefix: "shop".into() };
-    let stored = retention::remove_rule(&context, request.clone()).await.unwrap().retention;
+    let stored = retention_rules::remove_rule(&context, request.clone()).await.unwrap().retention;
     assert_eq!(next_due(&stored.unwrap()), None);
-    assert!(matches!(retention::remove_rule(&context, request).await, Err(ApiError::NotFound(_))));
+    assert!(matches!(
+        retention_rules::remove_rule(&context, request).await,
+        Err(ApiError::NotFound(_))
+    ));
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod inventory;
 mod layout;
 mod listing;
 mod removal;
+mod retention;
 mod sweep;
 #[cfg(test)]
 mod tests;
