@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use swarm_api::sanitize;
 use swarm_raft_store::{Store, Subscription};
 use swarm_throttle::Backoff;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
@@ -20,7 +19,8 @@ use crate::changes::{Tasks, wait_for_commit};
 use crate::clock::Clock;
 use crate::controller::{JobError, Next, Timer};
 use crate::erased::{ErasedController, ErasedJob};
-use crate::status::{Failure, FailureKind, Status, Statuses};
+use crate::status::{Failure, FailureKind, Status, Statuses, sanitize_cause};
+use crate::supervisor::panic_message;
 
 #[cfg(not(panic = "unwind"))]
 compile_error!("a panic in a controller must not abort the daemon");
@@ -29,8 +29,6 @@ compile_error!("a panic in a controller must not abort the daemon");
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// Fraction by which a backoff is randomly shortened, so that jobs do not retry simultaneously.
 const JITTER: f64 = 0.2;
-/// Maximum length of a cause in bytes.
-const MAX_CAUSE_LEN: usize = 1000;
 
 type RunResult = Result<Next, JobError>;
 
@@ -330,8 +328,7 @@ impl Driver {
         kind: FailureKind,
         cause: &str,
     ) -> Failure {
-        let mut cause = sanitize::escape_single_line(cause).into_owned();
-        sanitize::truncate_middle(&mut cause, MAX_CAUSE_LEN);
+        let cause = sanitize_cause(cause);
 
         self.status.lock().failures += 1;
         if previous.as_ref().is_none_or(|previous| previous.cause != cause) {
@@ -365,7 +362,5 @@ async fn wait_until(time: Option<Instant>) {
 }
 
 fn describe_panic(panic: Box<dyn Any + Send>) -> String {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panicked: {}", message.unwrap_or("no message"))
+    format!("panicked: {}", panic_message(&*panic))
 }

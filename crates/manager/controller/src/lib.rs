@@ -5,6 +5,8 @@
 //! errors, panics and hangs. A failure affects only its job, which is retried with backoff and
 //! listed in [`Statuses`] with its latest cause until it succeeds or no longer exists.
 //!
+//! A component that needs its own loop runs under a [`Supervisor`] instead.
+//!
 //! The driver keeps its state in memory, so a new leader starts by running every job. It uses only
 //! Tokio's clock and ordered collections, so that a simulation is reproducible.
 #![forbid(unsafe_code)]
@@ -17,6 +19,7 @@ mod erased;
 mod list;
 mod problems;
 mod status;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 
@@ -24,3 +27,4 @@ pub use controller::{Controller, JobError, Jobs, Next};
 pub use list::Controllers;
 pub use problems::FailingJobs;
 pub use status::{Failure, FailureKind, Status, Statuses};
+pub use supervisor::{Supervisor, panic_message};

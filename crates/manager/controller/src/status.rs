@@ -4,11 +4,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::sanitize;
 use swarm_api::time::UnixTime;
 
 /// Number of consecutive errors from which a job needs attention. Single errors are normal, for
 /// example when a user changes an object at the same time.
 const PERSISTENT_ERRORS: u32 = 3;
+/// Maximum length of a cause in bytes.
+const MAX_CAUSE_LEN: usize = 1000;
 
 /// The statuses of one manager's controllers. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +77,13 @@ impl Failure {
     pub fn needs_attention(&self) -> bool {
         self.kind != FailureKind::Error || self.count >= PERSISTENT_ERRORS
     }
+}
+
+/// Converts text to the form of [`Failure::cause`].
+pub(crate) fn sanitize_cause(cause: &str) -> String {
+    let mut cause = sanitize::escape_single_line(cause).into_owned();
+    sanitize::truncate_middle(&mut cause, MAX_CAUSE_LEN);
+    cause
 }
 
 /// The way in which a job failed.

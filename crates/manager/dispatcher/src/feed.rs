@@ -20,7 +20,7 @@ const MAX_COALESCED_COMMITS: usize = 1000;
 const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Notifies the affected sessions of each batch of commits. Runs until dropped.
-pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
+pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscription) {
     let mut pacer = Pacer::default();
     let mut new_tasks = TaskBatch::default();
 

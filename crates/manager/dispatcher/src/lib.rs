@@ -38,9 +38,11 @@ mod validate_node;
 mod volume;
 mod wake;
 
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
@@ -103,10 +105,10 @@ pub enum DispatchError {
 pub struct Dispatcher {
     shared: Arc<Shared>,
     reports: mpsc::Sender<Report>,
-    receivers: Arc<Mutex<Option<Receivers>>>,
+    receivers: Arc<tokio::sync::Mutex<Receivers>>,
 }
 
-/// Receivers consumed by [`Dispatcher::run`].
+/// Receivers that [`Dispatcher::run`] locks. They keep queuing between a panic and the next run.
 struct Receivers {
     events: Subscription,
     reports: mpsc::Receiver<Report>,
@@ -174,22 +176,26 @@ impl Dispatcher {
         };
 
         let shared = Arc::new(shared);
-        let receivers = Arc::new(Mutex::new(Some(receivers)));
+        let receivers = Arc::new(tokio::sync::Mutex::new(receivers));
         Dispatcher { shared, reports: sender, receivers }
     }
 
     /// Serves sessions and writes status reports until the term is over or the store fails
     /// permanently. All streams are closed on return.
+    ///
+    /// Can be called again after a panic. Until then, nodes can register and send heartbeats, and
+    /// none is marked down, but status reports and changes to assignments wait.
     pub async fn run(self) -> Result<(), DispatchError> {
-        let receivers = self.receivers.lock().take();
-        let Receivers { events, mut reports } = receivers.ok_or(DispatchError::AlreadyRunning)?;
-
+        let mut receivers = self.receivers.try_lock().map_err(|_| DispatchError::AlreadyRunning)?;
         let shared = &self.shared;
-        let result = tokio::select! {
-            () = shared.leadership_lost.cancelled() => Ok(()),
-            result = liveness::detect_down_nodes(shared) => result,
-            result = status::write_reports(shared, &mut reports) => result,
-            () = feed::forward_store_events(shared, events) => Ok(()),
+
+        let outcome = AssertUnwindSafe(self.serve(&mut receivers)).catch_unwind().await;
+        let result = match outcome {
+            Ok(result) => result,
+            Err(panic) => {
+                self.reset(&mut receivers.events).await;
+                resume_unwind(panic);
+            }
         };
 
         for session in shared.sessions.all() {
@@ -198,6 +204,37 @@ impl Dispatcher {
         shared.streams.close();
         shared.streams.wait().await;
         result
+    }
+
+    async fn serve(&self, receivers: &mut Receivers) -> Result<(), DispatchError> {
+        let shared = &self.shared;
+
+        // After a panic, a node may have been waiting for this run to answer its status report.
+        let timeout = liveness::heartbeat_timeout(&shared.store.view());
+        shared.sessions.extend_for_stall(timeout, timeout);
+
+        tokio::select! {
+            () = shared.leadership_lost.cancelled() => Ok(()),
+            result = liveness::detect_down_nodes(shared) => result,
+            result = status::write_reports(shared, &mut receivers.reports) => result,
+            () = feed::forward_store_events(shared, &mut receivers.events) => Ok(()),
+        }
+    }
+
+    /// Returns to the state at the start of a term. A panic can leave a cache partly updated, and
+    /// can lose changes that the sessions were not notified of. Each node registers again, with the
+    /// same grace period as after a leader change, and receives all of its assignments.
+    async fn reset(&self, events: &mut Subscription) {
+        let shared = &self.shared;
+
+        let mut cache = shared.cache.lock().await;
+        *cache = AssignmentCache::default();
+        *shared.http.lock() = http::HttpCache::default();
+
+        events.resync();
+        for session in shared.sessions.all() {
+            shared.sessions.close(&session);
+        }
     }
 
     /// Returns the resource usage reported by nodes.

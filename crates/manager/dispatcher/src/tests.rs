@@ -16,6 +16,7 @@ use crate::testing::*;
 mod assignment_set;
 mod draining;
 mod pacing;
+mod panics;
 mod routes;
 mod sessions;
 mod static_addresses;

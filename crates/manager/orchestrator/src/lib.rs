@@ -92,6 +92,7 @@ fn compute_scoped_plan(
     }
 
     let volume_wakeup_times = volume::reconcile_volumes(pass, scope.volumes(view), &mut services);
+    services.retain(|id| scope.allows_service(id));
     let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
 
     let mut pools = None;

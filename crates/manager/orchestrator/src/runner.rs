@@ -1,8 +1,14 @@
 //! The reconciler's event loop. When idle, it runs a pass immediately after a commit; commits that
 //! arrive during a pass are batched into the next one. This is the only reconciler module that
 //! reads the clock, generates IDs and writes to the store.
+//!
+//! A panic never ends the reconciler. [`quarantine`] leaves out the objects that cause it. If no
+//! object does, the loop is restarted with backoff.
+
+mod quarantine;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +16,17 @@ use futures::FutureExt;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, Volume};
-use swarm_raft_store::{Action, Change, Commit, Lagged, Store, StoreError, Subscription};
+use swarm_controller::clock::Clock;
+use swarm_controller::{Statuses, Supervisor, panic_message};
+use swarm_raft_store::{
+    Action, Change, Commit, Lagged, Store, StoreError, Subscription, Transaction,
+};
 use tokio_util::sync::CancellationToken;
 
+use self::quarantine::Quarantine;
 use super::orchestrate::settled::is_normal_progress;
 use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
-use swarm_controller::clock::Clock;
 
 /// Number of consecutive writing passes before the loop is throttled. Even large updates need
 /// fewer, so more indicate conflicting rules that would otherwise saturate the CPU.
@@ -37,35 +47,78 @@ pub enum ReconcileError {
     /// The store no longer accepts writes.
     #[error("reconcile: {0}")]
     Store(#[source] StoreError),
+    /// A pass panicked with this message. Only a simulation ends with this error.
+    #[error("reconciliation pass panicked: {0}")]
+    Panicked(String),
+}
+
+/// Why the transaction of a pass was not committed.
+#[derive(Debug, thiserror::Error)]
+enum PassError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("panicked: {0}")]
+    Panicked(String),
+}
+
+/// Computes the plan of a pass. A parameter, so that tests can make it panic.
+pub(super) type Planner = fn(&PassCache, UnixTime, &Scope) -> Plan;
+
+pub(super) fn plan_with_random_ids(cache: &PassCache, now: UnixTime, scope: &Scope) -> Plan {
+    compute_scoped_plan(cache, now, &mut swarm_api::id::common_prefix_ids(), scope)
 }
 
 /// Runs the reconciler until canceled or until the store fails permanently.
 pub async fn run(store: Store, cancel: CancellationToken) -> Result<(), ReconcileError> {
-    run_with_clock(store, Clock::system(), cancel).await
+    run_with_clock(store, Clock::system(), Statuses::default(), cancel).await
 }
 
-/// Like [`run`], but uses `clock` for the current time.
+/// Like [`run`], but uses `clock` for the current time and reports panics in `statuses`.
 pub async fn run_with_clock(
     store: Store,
     clock: Clock,
+    statuses: Statuses,
     cancel: CancellationToken,
 ) -> Result<(), ReconcileError> {
-    let events = store.subscribe();
-    let mut runner = Runner::new(store, clock);
+    run_with_planner(store, clock, statuses, cancel, plan_with_random_ids).await
+}
+
+pub(super) async fn run_with_planner(
+    store: Store,
+    clock: Clock,
+    statuses: Statuses,
+    cancel: CancellationToken,
+    planner: Planner,
+) -> Result<(), ReconcileError> {
+    let supervisor = Supervisor::new("reconciler", &statuses, clock.clone());
+    let start = || {
+        let runner = Runner { planner, ..Runner::new(store.clone(), clock.clone()) };
+        runner.run(store.subscribe(), &supervisor)
+    };
+
     tokio::select! {
         () = cancel.cancelled() => Ok(()),
-        result = runner.run(events) => result,
+        result = supervisor.run(&cancel, start) => result,
     }
+}
+
+/// A plan whose writes were moved into a transaction.
+struct WrittenPlan {
+    plan: Plan,
+    has_writes: bool,
+    is_fully_applied: bool,
 }
 
 /// State carried between passes. It can be rebuilt entirely from the store.
 pub(super) struct Runner {
     store: Store,
     clock: Clock,
+    planner: Planner,
     /// Objects to reconcile in the next pass.
     scope: Scope,
     backlog: Backlog,
     cache: PassCache,
+    quarantine: Quarantine,
     wakeup_times: BTreeMap<IdBuf<Service>, UnixTime>,
     volume_wakeup_times: BTreeMap<IdBuf<Volume>, UnixTime>,
     waiting_services: BTreeSet<IdBuf<Service>>,
@@ -78,9 +131,11 @@ impl Runner {
         Runner {
             store,
             clock,
+            planner: plan_with_random_ids,
             scope: Scope::full(),
             backlog: Backlog::default(),
             cache: PassCache::default(),
+            quarantine: Quarantine::default(),
             wakeup_times: BTreeMap::new(),
             volume_wakeup_times: BTreeMap::new(),
             waiting_services: BTreeSet::new(),
@@ -89,16 +144,31 @@ impl Runner {
         }
     }
 
-    async fn run(&mut self, mut events: Subscription) -> Result<(), ReconcileError> {
+    async fn run(
+        mut self,
+        mut events: Subscription,
+        supervisor: &Supervisor,
+    ) -> Result<(), ReconcileError> {
         let mut consecutive_writes = 0;
         loop {
+            self.retry_quarantined(supervisor).await;
             if !self.collect_work(&mut events) {
                 consecutive_writes = 0;
                 self.wait_for_commit_or_timer(&mut events).await;
                 continue;
             }
 
-            let wrote = self.run_pass().await?;
+            let wrote = match self.run_pass().await {
+                Err(ReconcileError::Panicked(message)) => {
+                    if self.quarantine_culprits(supervisor).await {
+                        continue;
+                    }
+                    // The supervisor reports the panic, and starts a new runner after a delay.
+                    resume_unwind(Box::new(message));
+                }
+                result => result?,
+            };
+
             consecutive_writes = if wrote { consecutive_writes + 1 } else { 0 };
             if consecutive_writes > MAX_CONSECUTIVE_WRITES {
                 tracing::error!(
@@ -171,7 +241,9 @@ impl Runner {
 
     async fn wait_for_commit_or_timer(&mut self, events: &mut Subscription) {
         let now = self.clock.now();
-        let delay = self.next_wakeup(|_| true).map(|time| time.saturating_duration_since(now));
+        let wakeup =
+            self.next_wakeup(|_| true).into_iter().chain(self.quarantine.next_retry()).min();
+        let delay = wakeup.map(|time| time.saturating_duration_since(now));
 
         let timer = async {
             match delay {
@@ -185,7 +257,8 @@ impl Runner {
         }
     }
 
-    /// Runs one pass in one transaction. Returns whether the pass wrote any changes.
+    /// Runs one pass in one transaction. Returns whether the pass wrote any changes. If it fails,
+    /// its scope is kept for the next pass.
     pub(super) async fn run_pass(&mut self) -> Result<bool, ReconcileError> {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
@@ -204,26 +277,14 @@ impl Runner {
         }
         // The dependencies of blocked services may have changed.
         scope.services.extend(self.blocked_services.iter().cloned());
+        self.quarantine.exclude_from(&mut scope, &view);
 
         let now = self.clock.now();
-        let result = self
-            .store
-            .transact(now, |tx| {
-                self.cache.update(tx.view());
-                let mut plan = compute_scoped_plan(
-                    &self.cache,
-                    now,
-                    &mut swarm_api::id::common_prefix_ids(),
-                    &scope,
-                );
-                let has_writes = !plan.is_empty();
-                let is_fully_applied = plan.apply(tx)?;
-                Ok::<_, StoreError>((plan, has_writes, is_fully_applied))
-            })
-            .await;
+        let store = self.store.clone();
+        let result = store.transact(now, |tx| self.write_plan(tx, now, &scope)).await;
 
         match result {
-            Ok((plan, has_writes, is_fully_applied)) => {
+            Ok(WrittenPlan { plan, has_writes, is_fully_applied }) => {
                 self.record_plan(&plan);
                 if is_fully_applied {
                     self.scope.services.extend(plan.postponed_services.iter().cloned());
@@ -233,12 +294,44 @@ impl Runner {
                 }
                 Ok(has_writes)
             }
-            Err(error) => {
+            Err(PassError::Store(error)) => {
                 self.scope = scope;
                 handle_error(error).await?;
                 Ok(false)
             }
+            Err(PassError::Panicked(message)) => {
+                self.scope = scope;
+                Err(ReconcileError::Panicked(message))
+            }
         }
+    }
+
+    /// Computes a plan and moves its writes into `tx`. Converts a panic to an error, because it
+    /// would otherwise abort the other transactions that share the log entry.
+    fn write_plan(
+        &mut self,
+        tx: &mut Transaction,
+        now: UnixTime,
+        scope: &Scope,
+    ) -> Result<WrittenPlan, PassError> {
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            self.cache.update(tx.view());
+            let mut plan = (self.planner)(&self.cache, now, scope);
+            let has_writes = !plan.is_empty();
+            let is_fully_applied = plan.apply(tx)?;
+            Ok(WrittenPlan { plan, has_writes, is_fully_applied })
+        }));
+
+        outcome.unwrap_or_else(|panic| {
+            self.discard_cache();
+            Err(PassError::Panicked(panic_message(&*panic).to_owned()))
+        })
+    }
+
+    /// Makes the next update rebuild the cache. A pass modifies the cache in place, and has not
+    /// restored it if it panicked.
+    fn discard_cache(&mut self) {
+        self.cache = PassCache::default();
     }
 
     fn record_plan(&mut self, plan: &Plan) {

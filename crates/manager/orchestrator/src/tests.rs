@@ -23,6 +23,7 @@ mod global;
 mod handover;
 mod jobs;
 mod orphans;
+mod panics;
 mod placement;
 mod property;
 mod rebalance;

@@ -1,10 +1,12 @@
 //! Leadership lifecycle. Starts the leader's services and controllers when this manager is elected,
 //! and stops them when it loses leadership. This module is the only writer of [`LeaderState`].
 //!
-//! A failing controller never ends a term. The reconciler, the dispatcher and the log broker are
-//! different, because a leader cannot serve without them: if one of these actors exits or panics,
-//! another manager takes over or this manager restarts them all. Repeated failures shut the node
-//! down, so a panic that stored data causes in one of them affects each manager in turn.
+//! A panic in a component does not end a term, because stored data may cause it on every manager,
+//! and the user needs a leader to remove that data. Controllers, the reconciler and the dispatcher
+//! are retried with backoff, and the log broker runs each subscription in a separate task.
+//!
+//! If an actor returns because it cannot use the store, another manager takes over or this manager
+//! restarts all actors. Repeated failures of that kind shut the node down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use swarm_access::managers::Managers;
 use swarm_api::Node;
 use swarm_api::id::IdBuf;
 use swarm_controller::clock::Clock;
-use swarm_controller::{Controllers, Statuses};
+use swarm_controller::{Controllers, Statuses, Supervisor};
 use swarm_dispatcher::DispatchError;
 use swarm_dispatcher::Dispatcher;
 use swarm_dispatcher::logs::Broker;
@@ -79,7 +81,7 @@ pub enum TermError {
     /// The actor with this name returned without an error.
     #[error("{0} exited unexpectedly")]
     ActorExited(&'static str),
-    /// An actor panicked.
+    /// An actor panicked in the code that supervises its work.
     #[error("actor panicked: {0}")]
     ActorPanicked(#[source] JoinError),
     /// There was no actor to supervise.
@@ -268,6 +270,7 @@ impl TermRunner {
         let reconciler = swarm_orchestrator::run_with_clock(
             store.clone(),
             self.clock.clone(),
+            self.statuses.clone(),
             term_ended.clone(),
         );
         actors.spawn(async {
@@ -281,11 +284,8 @@ impl TermRunner {
             self.clock.clone(),
             term_ended.clone(),
         );
-        let dispatcher_task = dispatcher.clone().run();
-        actors.spawn(async {
-            dispatcher_task.await.map_err(TermError::Dispatcher)?;
-            Ok("dispatcher")
-        });
+        let supervisor = Supervisor::new("dispatcher", &self.statuses, self.clock.clone());
+        actors.spawn(run_dispatcher(dispatcher.clone(), supervisor, term_ended.clone()));
 
         let log_broker = Broker::new(store.clone(), term_ended.clone());
         let broker_task = log_broker.clone().run();
@@ -363,6 +363,17 @@ impl TermRunner {
         };
         self.cancel.run_until_cancelled(handover).await;
     }
+}
+
+/// Runs the dispatcher, and restarts it after each panic.
+async fn run_dispatcher(
+    dispatcher: Dispatcher,
+    supervisor: Supervisor,
+    term_ended: CancellationToken,
+) -> ActorExit {
+    let result = supervisor.run(&term_ended, || dispatcher.clone().run()).await;
+    result.map_err(TermError::Dispatcher)?;
+    Ok("dispatcher")
 }
 
 /// Returns whether the other managers failed to respond in time. This does not warrant stepping

@@ -30,6 +30,10 @@ pub(crate) struct Scope {
     pub(crate) volumes: BTreeSet<IdBuf<Volume>>,
     /// Whether all volumes are reconciled.
     pub(crate) all_volumes: bool,
+    /// Services that are not reconciled, even if they are listed or the pass changes their tasks.
+    pub(crate) skipped_services: BTreeSet<IdBuf<Service>>,
+    /// Whether only the listed services are reconciled, and not those whose tasks the pass changes.
+    pub(crate) is_isolated: bool,
 }
 
 impl Scope {
@@ -39,6 +43,14 @@ impl Scope {
 
     pub(crate) fn is_empty(&self) -> bool {
         *self == Scope::default()
+    }
+
+    /// Returns whether the pass may reconcile the service.
+    pub(crate) fn allows_service(&self, id: &Id<Service>) -> bool {
+        if self.is_isolated {
+            return self.services.contains(id);
+        }
+        !self.skipped_services.contains(id)
     }
 
     /// Adds the objects affected by `change` to the scope.

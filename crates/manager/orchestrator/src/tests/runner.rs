@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
+use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +35,12 @@ async fn assigns_task_in_commit_after_service_creation() {
     let world = World::new(&["a"]);
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    let runner = tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    let runner = tokio::spawn(run_with_clock(
+        world.store.clone(),
+        clock(),
+        Statuses::default(),
+        cancel.clone(),
+    ));
     wait_until(&world.store, |s| {
         !s.view().get::<Node>(Id::new("a")).unwrap().attachments.is_empty()
     })
@@ -63,7 +69,7 @@ async fn restart_timer_fires_without_commits() {
     world.create_service("web", 1, |_| {});
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), Statuses::default(), cancel.clone()));
     wait_until(&world.store, |s| s.view().count::<Task>() == 1).await;
     let first = world.tasks("web").remove(0);
     let start = tokio::time::Instant::now();
@@ -93,7 +99,7 @@ async fn idle_loop_neither_writes_nor_spins() {
     });
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    tokio::spawn(run_with_clock(world.store.clone(), clock, cancel.clone()));
+    tokio::spawn(run_with_clock(world.store.clone(), clock, Statuses::default(), cancel.clone()));
     wait_until(&world.store, |s| s.view().count::<Task>() == 2).await;
     let version = world.store.view().version();
     let before = reads.load(Ordering::Relaxed);
@@ -110,7 +116,7 @@ async fn pending_task_is_retried_after_no_op_pass() {
     world.create_service("web", 5, |spec| on_network(spec, "tiny"));
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), Statuses::default(), cancel.clone()));
     let count = |s: &Store, state| {
         let view = s.view();
         view.all::<Task>().filter(|t| t.state() == state).count()
@@ -140,7 +146,7 @@ async fn large_service_is_created_over_multiple_passes() {
     world.create_service("web", 11_000, |_| {});
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    tokio::spawn(run_with_clock(world.store.clone(), clock(), cancel.clone()));
+    tokio::spawn(run_with_clock(world.store.clone(), clock(), Statuses::default(), cancel.clone()));
     wait_until(&world.store, |s| s.view().count::<Task>() == 11_000).await;
     let view = world.store.view();
     let slots: BTreeSet<u64> = view.all::<Task>().map(|t| t.slot).collect();
