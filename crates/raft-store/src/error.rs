@@ -119,6 +119,7 @@ fn describe_leader(leader: Option<&Member>) -> String {
         None => "no leader is known".to_owned(),
     }
 }
+
 /// Error returned when a reference (ID, name or ID prefix) does not match exactly one object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {

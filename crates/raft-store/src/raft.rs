@@ -44,6 +44,11 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<Types, state_machine::StateSnapshot>;
 
+/// Arguments of openraft's `elect`. A pre-vote asks the other members whether they would vote,
+/// without starting a new term, so that a member that cannot win does not disrupt the leader.
+pub(crate) const WITH_PRE_VOTE: bool = true;
+pub(crate) const WITHOUT_PRE_VOTE: bool = false;
+
 /// Node ID and address of a group member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NodeAddress {

@@ -1,5 +1,13 @@
 //! Raft group member: opens the on-disk state, serves RPCs from other members and manages
 //! membership.
+//!
+//! A replica passes through three states:
+//!
+//! 1. After [`Replica::open`] on an empty directory, it has no Raft ID and rejects all RPCs.
+//! 2. [`Replica::prepare_join`] stores a Raft ID and starts the *core*, openraft's event loop.
+//! 3. It is in a group once a leader has added it, or [`Replica::bootstrap`] has created one.
+//!
+//! A replica that is opened with a stored Raft ID starts its core immediately.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,7 +44,7 @@ use crate::raft::runtime::RaftRuntime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::wire::Identity;
-use crate::raft::{NodeAddress, Raft, Types, failover};
+use crate::raft::{NodeAddress, Raft, Types, WITHOUT_PRE_VOTE, failover};
 use crate::store::Store;
 use crate::tables::apply::PrecomputedCell;
 use crate::tables::subscription::Publisher;
@@ -263,7 +271,7 @@ impl Replica {
             state.membership_state.effective().voter_ids().collect()
         });
         if voters.await.map_err(fatal_error)? == [identity.raft_id] {
-            consensus.raft.trigger().elect(false).await.map_err(fatal_error)?;
+            consensus.raft.trigger().elect(WITHOUT_PRE_VOTE).await.map_err(fatal_error)?;
         }
         Ok(())
     }
@@ -385,7 +393,8 @@ impl Replica {
 
     /// Transfers leadership to another reachable member. Leader only.
     pub async fn transfer_leadership(&self) -> Result<(), StoreError> {
-        self.transfer_leadership_to(|_| true).await
+        let any_member = |_: &Member| true;
+        self.transfer_leadership_to(any_member).await
     }
 
     /// Transfers leadership to another reachable member that satisfies `is_eligible`. Leader only.
@@ -420,7 +429,7 @@ impl Replica {
         ReplicaMetrics {
             term: metrics.map_or(0, |m| m.current_term),
             applied_index,
-            log_bytes: self.0.log.bytes_after(None),
+            log_bytes: self.0.log.total_bytes(),
             snapshot_bytes: self.0.snapshot_file.size_bytes(),
         }
     }

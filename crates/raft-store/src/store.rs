@@ -104,7 +104,8 @@ impl Store {
         now: UnixTime,
         body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
-        self.transact_idempotent(now, None, body).await
+        let request_id = None;
+        self.transact_idempotent(now, request_id, body).await
     }
 
     /// Like [`Self::transact`], but applies each `request_id` at most once, even across leader

@@ -37,8 +37,10 @@ impl DataKeys {
     /// multiple of the key length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, remainder) = bytes.as_chunks::<DATA_KEY_BYTES>();
-        let is_valid = remainder.is_empty() && !keys.is_empty();
-        is_valid.then(|| Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
+        if keys.is_empty() || !remainder.is_empty() {
+            return None;
+        }
+        Some(Self(keys.iter().map(|key| Zeroizing::new(*key)).collect()))
     }
 
     /// Serializes the keys by concatenating them, newest first.

@@ -24,6 +24,8 @@ use crate::transport::ChunkStream;
 
 /// Number of snapshot chunks buffered ahead of the network.
 const CHUNK_BUFFER: usize = 2;
+/// Permissions of the files that a replica writes.
+const OWNER_ONLY_MODE: u32 = 0o600;
 
 /// The real host or a simulated disk and CPU.
 #[derive(Clone, Default)]
@@ -63,7 +65,7 @@ impl Platform {
             Self::Host => {
                 let path = dir.join(name);
                 let result = with_reserved_space(dir, || {
-                    swarm_disk::write_atomic_with(&path, 0o600, |file: &mut File| {
+                    swarm_disk::write_atomic_with(&path, OWNER_ONLY_MODE, |file: &mut File| {
                         let mut file = BufWriter::new(file);
                         write(&mut file)?;
                         file.flush()

@@ -211,6 +211,7 @@ fn apply_write(
     write: WriteOp,
 ) -> Result<(), redb::StorageError> {
     match write {
+        // redb removes a range of records by retaining none of them.
         WriteOp::Put { index, record } => log.insert(index, &*record).map(|_| ()),
         WriteOp::TruncateFrom(index) => log.retain_in(index.., |_, _| false),
         WriteOp::PurgeTo(index) => log.retain_in(..=index, |_, _| false),

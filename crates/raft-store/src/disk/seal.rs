@@ -117,6 +117,7 @@ impl Sealer {
         let counter = current.counter.fetch_add(1, Ordering::Relaxed);
 
         let mut record = Vec::with_capacity(HEADER_LEN + plaintext.len() + AES_256_GCM.tag_len());
+        // The checksum is filled in last, because it covers the ciphertext.
         record.extend_from_slice(&[0; CHECKSUM_LEN]);
         record.extend_from_slice(&current.key_id);
         record.extend_from_slice(&current.epoch);
@@ -221,6 +222,7 @@ fn key_id(data_key: &DataKey) -> io::Result<KeyId> {
 }
 
 fn nonce(counter: u64) -> Nonce {
+    // The counter fills the last 8 of the nonce's 12 bytes.
     let mut bytes = [0; 12];
     bytes[4..].copy_from_slice(&counter.to_be_bytes());
     Nonce::assume_unique_for_key(bytes)

@@ -32,6 +32,8 @@ const KEY_ID_START: usize = MAGIC.len();
 const SALT_START: usize = KEY_ID_START + KEY_ID_LEN;
 const CHECKSUM_START: usize = SALT_START + SALT_LEN;
 const HEADER_LEN: usize = CHECKSUM_START + 4;
+/// Size of a frame's length and kind.
+const FRAME_HEADER_LEN: usize = 5;
 const META_FRAME: u8 = b'c';
 const DATA_FRAME: u8 = b'd';
 const END_FRAME: u8 = b'e';
@@ -244,11 +246,14 @@ impl FrameCipher {
     /// Returns the nonce and associated data for the next frame. The salt is unique per archive, so
     /// a frame number never repeats under the same key.
     fn next_nonce_and_aad(&mut self, kind: u8) -> (Nonce, [u8; HEADER_LEN + 1]) {
+        // The frame number fills the last 8 of the nonce's 12 bytes.
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.next_frame_number.to_be_bytes());
         self.next_frame_number += 1;
-        let mut context = [kind; HEADER_LEN + 1];
+
+        let mut context = [0; HEADER_LEN + 1];
         context[..HEADER_LEN].copy_from_slice(&self.header);
+        context[HEADER_LEN] = kind;
         (Nonce::assume_unique_for_key(nonce), context)
     }
 
@@ -258,7 +263,7 @@ impl FrameCipher {
         sealed.map_err(|_| io::Error::other("failed to encrypt frame"))?;
 
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-        let mut frame = Vec::with_capacity(5 + body.len());
+        let mut frame = Vec::with_capacity(FRAME_HEADER_LEN + body.len());
         frame.extend_from_slice(&length.to_be_bytes());
         frame.push(kind);
         frame.append(&mut body);
@@ -266,7 +271,7 @@ impl FrameCipher {
     }
 
     fn read(&mut self, input: &mut impl Read) -> Result<(u8, Vec<u8>), ArchiveError> {
-        let mut frame_header = [0; 5];
+        let mut frame_header = [0; FRAME_HEADER_LEN];
         if read_full(input, &mut frame_header)? < frame_header.len() {
             return Err(TRUNCATED);
         }

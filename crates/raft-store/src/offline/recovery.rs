@@ -160,7 +160,9 @@ pub fn amend_view<E: From<StoreError>>(
     mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,
 ) -> Result<View, E> {
     let index = view.version() + 1;
-    let mut transaction = Transaction::new(view.clone(), view.clone(), index, now);
+    let base = view.clone();
+    let working = view.clone();
+    let mut transaction = Transaction::new(base, working, index, now);
 
     mutate(&mut transaction)?;
 

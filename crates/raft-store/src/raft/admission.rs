@@ -22,7 +22,8 @@ impl DiskAdmission {
     pub(crate) fn check_disk_not_full(&self) -> Result<(), InsufficientSpace> {
         // If the query fails, rely on the write itself to report a full disk.
         let Ok(space) = self.platform.disk_space(&self.dir) else { return Ok(()) };
-        space.check(Level::Full, 0)
+        let additional_bytes = 0;
+        space.check(Level::Full, additional_bytes)
     }
 
     /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not
@@ -40,8 +41,11 @@ impl DiskAdmission {
     /// Fails if new entries cannot currently be accepted.
     pub(crate) fn check_space_for_entries(&self) -> Result<(), StoreError> {
         let disk_full = self.check_disk_not_full().err();
-        let writable_if_full =
-            disk_full.is_some().then(|| self.platform.writable_bytes(&self.dir).unwrap_or(0));
+        let writable_if_full = if disk_full.is_some() {
+            Some(self.platform.writable_bytes(&self.dir).unwrap_or(0))
+        } else {
+            None
+        };
         if self.log.has_capacity(writable_if_full) {
             return Ok(());
         }

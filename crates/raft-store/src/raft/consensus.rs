@@ -246,7 +246,8 @@ impl Consensus {
     /// Returns the leadership status. This replica is only reported as the leader while a majority
     /// responds to it.
     pub(crate) fn leadership(&self) -> Leadership {
-        // Read first, because the timer borrows the metrics while it is locked.
+        // The timer reads the metrics while it holds its lock. Taking that lock while the metrics
+        // are borrowed would reverse the order and could deadlock.
         let lease = self.timer.lease_duration();
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use self::follower::FollowerTimer;
 use self::leader::LeaderTimer;
-use super::{Raft, Types};
+use super::{Raft, Types, WITH_PRE_VOTE};
 use crate::disk::platform::Platform;
 
 mod follower;
@@ -71,7 +71,7 @@ impl ElectionTimer {
             let event = self.0.state.lock().tick(Instant::now(), &raft.metrics().borrow_watched());
             let result = match event {
                 Some(TimerEvent::Heartbeat) => raft.trigger().heartbeat().await,
-                Some(TimerEvent::Election) => raft.trigger().elect(true).await,
+                Some(TimerEvent::Election) => raft.trigger().elect(WITH_PRE_VOTE).await,
                 None => continue,
             };
 
@@ -129,7 +129,7 @@ impl ElectionTimer {
     /// one may have been elected.
     pub(crate) fn lease_duration(&self) -> Duration {
         let state = self.0.state.lock();
-        state.timeouts.with_jitter(state.election_timeout(), 1.0)
+        state.timeouts.with_max_jitter(state.election_timeout())
     }
 }
 
@@ -151,18 +151,24 @@ impl State {
             if self.leader.take().is_some() {
                 self.follower.clear_leader(now);
             }
-            return self.follower.advance(now, random_jitter).then_some(TimerEvent::Election);
+            let is_expired = self.follower.advance(now, random_jitter);
+            return if is_expired { Some(TimerEvent::Election) } else { None };
         }
 
         let leader = self.leader.get_or_insert_with(|| {
             LeaderTimer::new(self.timeouts, now, self.follower.election_timeout())
         });
 
+        // A sole voter is a quorum, and never waits for an acknowledgment.
         let is_sole_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
-        let ack_age = metrics.last_quorum_acked.map(|acked_at| acked_at.elapsed());
-        leader.tick(now, if is_sole_voter { Some(Duration::ZERO) } else { ack_age });
+        let ack_age = if is_sole_voter {
+            Some(Duration::ZERO)
+        } else {
+            metrics.last_quorum_acked.map(|acked_at| acked_at.elapsed())
+        };
+        leader.tick(now, ack_age);
 
         let has_followers = metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id);
-        has_followers.then_some(TimerEvent::Heartbeat)
+        if has_followers { Some(TimerEvent::Heartbeat) } else { None }
     }
 }

@@ -14,7 +14,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::time::sleep;
 
 use super::consensus::Consensus;
-use super::{Types, Vote};
+use super::{Types, Vote, WITH_PRE_VOTE};
 use crate::erased_arc::ErasedArc;
 use crate::member::Member;
 use crate::transport::Transport;
@@ -56,7 +56,11 @@ pub(crate) async fn run(consensus: ErasedArc<Consensus>, transport: Arc<dyn Tran
 /// Campaigns in this member's turns, until an election has started.
 async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fatal<Types>> {
     let vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await?;
-    if vote.leader_id.voted_for != leader.raft_id || !release_lease(consensus, vote).await? {
+    if vote.leader_id.voted_for != leader.raft_id {
+        // This member has already voted for a successor.
+        return Ok(());
+    }
+    if !release_lease(consensus, vote).await? {
         return Ok(());
     }
     tracing::info!(manager = leader.node_id.as_str(), addr = leader.addr, "the leader has exited");
@@ -72,7 +76,7 @@ async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fa
             break;
         }
         if voter == consensus.raft_id && !consensus.timer.granted_pre_vote_within(CANDIDATE_GRACE) {
-            consensus.raft.trigger().elect(true).await?;
+            consensus.raft.trigger().elect(WITH_PRE_VOTE).await?;
         }
         sleep(TURN).await;
     }
@@ -89,6 +93,8 @@ async fn release_lease(consensus: &Consensus, vote: Vote) -> Result<bool, Fatal<
     consensus.timer.clear_leader();
     // A leadership transfer is the only way to end openraft's lease early. Its target, the former
     // leader, is never this member, so the request has no other effect and cannot be rejected.
-    let request = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
+    let former_leader = vote.leader_id.voted_for;
+    let last_log_id = None;
+    let request = TransferLeaderRequest::new(vote, former_leader, last_log_id);
     Ok(consensus.raft.handle_transfer_leader(request).await?.is_ok())
 }

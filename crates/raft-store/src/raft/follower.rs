@@ -39,7 +39,8 @@ impl Consensus {
             accepted = accepted => accepted.map_err(fatal)?,
         };
 
-        // If the core rejects the heartbeat, that response is ready before the query completes.
+        // Prefer the core's response if it is ready, which it is for a rejected heartbeat.
+        // Otherwise acknowledge an accepted heartbeat now, and wait for the core in any other case.
         tokio::select! {
             biased;
             response = &mut response => response.map_err(fatal),

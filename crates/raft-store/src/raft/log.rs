@@ -43,6 +43,8 @@ const CACHE_BYTES: usize = 8 << 20;
 const MAX_READ_BYTES: usize = 1 << 20;
 /// Bytes read per batch at startup and during re-encryption.
 const SCAN_BATCH_BYTES: usize = 8 << 20;
+/// Approximate memory that the cache needs for an entry, in addition to its command.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 const VOTE_RECORD: &str = "vote";
 const COMMITTED_RECORD: &str = "committed";
@@ -114,15 +116,16 @@ impl Tail {
 }
 
 fn entry_size(entry: &Entry) -> usize {
-    // The constant approximates the map overhead per entry.
-    64 + match &entry.payload {
-        EntryPayload::Normal(command) => command.0.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    }
+    ENTRY_OVERHEAD_BYTES
+        + match &entry.payload {
+            EntryPayload::Normal(command) => command.0.len(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        }
 }
 
 /// Returns the encryption context that binds a record to its log index.
 fn entry_context(index: u64) -> [u8; 12] {
+    // The dots are placeholders for the index.
     let mut context = *b"log\0........";
     context[4..].copy_from_slice(&index.to_be_bytes());
     context
@@ -162,7 +165,7 @@ fn unseal_entry(sealer: &Sealer, index: u64, record: &[u8]) -> Result<Entry, Rec
 
 impl Log {
     /// Reads and verifies the log and starts the writer. Returns the log and its identity, if one
-    /// was assigned. Later failures are reported through `fatal`. Blocking.
+    /// was assigned. Later failures are reported through `fatal_error`. Blocking.
     pub(crate) fn open(
         platform: Platform,
         backend: Arc<dyn LogBackend>,
@@ -220,7 +223,12 @@ impl Log {
         self.0.tail().purged.map(|log_id| log_id.index)
     }
 
-    /// Returns the total size in bytes of the entries after `index`.
+    /// Returns the total size in bytes of all entries.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.bytes_after(None)
+    }
+
+    /// Returns the total size in bytes of the entries after `index`, or of all if it is `None`.
     pub(crate) fn bytes_after(&self, index: Option<u64>) -> u64 {
         self.0.tail().sizes.bytes_after(index)
     }
@@ -266,7 +274,8 @@ impl Log {
 
         // If the read stopped early, appending the cached entries would leave a gap.
         let bytes: usize = entries.iter().map(entry_size).sum();
-        if bytes < max_bytes && entries.last().is_none_or(|e| e.log_id.index + 1 == cached_from) {
+        let reaches_cache = entries.last().is_none_or(|last| last.log_id.index + 1 == cached_from);
+        if bytes < max_bytes && reaches_cache {
             entries.append(&mut cached);
         }
         Ok(entries)

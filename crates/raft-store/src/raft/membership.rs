@@ -1,4 +1,9 @@
 //! Raft membership changes, applied one at a time and rejected if they would lose quorum.
+//!
+//! A new member starts as a *learner*, which receives the log but does not count toward the quorum.
+//! It becomes a *voter* once it has caught up. A change of the voters takes two log entries, and
+//! between them the group is in *joint consensus*: it needs a majority of both the old and the new
+//! voters. Only the leader makes changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +22,13 @@ use crate::quorum::RemovalImpact;
 
 /// Maximum time for a new member to catch up with the log, which may require a snapshot transfer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The fate of members that a membership change removes from the voters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FormerVoters {
+    KeepAsLearners,
+    Remove,
+}
 
 /// Rejects a removal that would leave no reachable majority.
 pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<(), StoreError> {
@@ -61,7 +73,8 @@ impl Consensus {
             && existing.member != *member
         {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
-            self.change_membership(ChangeMembers::SetNodes(nodes), true).await?;
+            self.change_membership(ChangeMembers::SetNodes(nodes), FormerVoters::KeepAsLearners)
+                .await?;
         }
         if existing.is_some_and(|existing| existing.is_voter) {
             return Ok(());
@@ -79,17 +92,17 @@ impl Consensus {
 
         if existing.is_none() {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
-            self.change_membership(ChangeMembers::AddNodes(nodes), true).await?;
+            self.change_membership(ChangeMembers::AddNodes(nodes), FormerVoters::KeepAsLearners)
+                .await?;
         }
 
+        let ids = BTreeSet::from([member.raft_id]);
         if let Err(error) = self.wait_for_catch_up(member).await {
-            let ids = BTreeSet::from([member.raft_id]);
-            self.change_membership(ChangeMembers::RemoveNodes(ids), false).await?;
+            self.change_membership(ChangeMembers::RemoveNodes(ids), FormerVoters::Remove).await?;
             return Err(error);
         }
 
-        self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([member.raft_id])), true)
-            .await
+        self.change_membership(ChangeMembers::AddVoterIds(ids), FormerVoters::KeepAsLearners).await
     }
 
     async fn wait_for_catch_up(&self, member: &Member) -> Result<(), StoreError> {
@@ -98,8 +111,8 @@ impl Consensus {
         let target_index = self.metrics().last_log_index.unwrap_or(0);
 
         loop {
-            if self.match_indexes().get(&member.raft_id).is_some_and(|index| *index >= target_index)
-            {
+            let match_index = self.match_indexes().get(&member.raft_id).copied();
+            if match_index.is_some_and(|index| index >= target_index) {
                 return Ok(());
             }
             if !is_elected(&metrics.borrow_watched()) {
@@ -165,16 +178,19 @@ impl Consensus {
         self.wait_for_heartbeats(target.member.raft_id).await;
         check_removal(&self.member_states(), &target.member)?;
         if target.member.raft_id == self.raft_id {
-            let leader = Some(self.transfer_leadership(|_| true).await?);
+            // The leader does not remove itself. The caller repeats the request on the successor.
+            let any_member = |_: &Member| true;
+            let leader = Some(self.transfer_leadership(any_member).await?);
             return Err(StoreError::NotLeader { leader });
         }
 
         let ids = BTreeSet::from([target.member.raft_id]);
-        if target.is_voter {
-            self.change_membership(ChangeMembers::RemoveVoters(ids), false).await
+        let change = if target.is_voter {
+            ChangeMembers::RemoveVoters(ids)
         } else {
-            self.change_membership(ChangeMembers::RemoveNodes(ids), false).await
-        }
+            ChangeMembers::RemoveNodes(ids)
+        };
+        self.change_membership(change, FormerVoters::Remove).await
     }
 
     /// Transfers leadership to the reachable, eligible voter with the longest log, and returns that
@@ -228,11 +244,13 @@ impl Consensus {
     /// Completes a joint consensus that was abandoned by its caller or by the previous leader.
     /// Until then, commits require a majority of both the old and the new voters.
     pub(crate) async fn finish_joint_consensus(&self) -> Result<(), StoreError> {
-        if self.is_joint_leader() {
-            self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
-        } else {
-            Ok(())
+        if !self.is_joint_leader() {
+            return Ok(());
         }
+
+        // openraft ends every change with a single set of voters, even one that adds nothing.
+        let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+        self.change_membership(no_change, FormerVoters::KeepAsLearners).await
     }
 
     /// Returns whether this replica is the leader of a group in joint consensus.
@@ -242,13 +260,13 @@ impl Consensus {
         is_elected(&current) && current.membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Changes the membership and waits for the change to commit. If `retain_as_learners` is set,
-    /// removed voters stay in the group as learners.
+    /// Changes the membership and waits for the change to commit.
     pub(crate) async fn change_membership(
         &self,
         change: ChangeMembers<u64, crate::raft::NodeAddress>,
-        retain_as_learners: bool,
+        former_voters: FormerVoters,
     ) -> Result<(), StoreError> {
+        let retain_as_learners = former_voters == FormerVoters::KeepAsLearners;
         let waited = CATCH_UP_TIMEOUT;
         match timeout(waited, self.raft.change_membership(change, retain_as_learners)).await {
             Ok(Ok(_)) => Ok(()),

@@ -135,7 +135,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
-        let body = WireVoteRequest::new(self.target.raft_id, false, &request).encode_to_vec();
+        let body = WireVoteRequest::new(self.target.raft_id, &request).encode_to_vec();
         let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
         response.into_response().map_err(decode_error)
     }
@@ -145,7 +145,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
-        let body = WireVoteRequest::new(self.target.raft_id, true, &request).encode_to_vec();
+        let body = WireVoteRequest::pre_vote(self.target.raft_id, &request).encode_to_vec();
         let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
         response.into_response().map_err(decode_error)
     }

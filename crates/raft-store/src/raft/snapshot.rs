@@ -65,13 +65,15 @@ pub(crate) fn item_count(state: &State) -> u64 {
     (objects + state.requests().count()) as u64
 }
 
-/// Protobuf key (field number and wire type) of [`SnapshotItem::object`].
-const ITEM_OBJECT: u8 = 1 << 3 | 2;
+/// Protobuf key of [`SnapshotItem::object`]: field number 1 and wire type 2 (length-delimited).
+const ITEM_OBJECT: u8 = (1 << 3) | 2;
 
 /// Encodes a [`SnapshotItem`] without cloning the object.
 fn encode_object(out: &mut Vec<u8>, object: &Object) {
     let length = object.encoded_len() as u64;
-    encode_varint(1 + encoded_len_varint(length) as u64 + length, out);
+    // The item consists of the one-byte key, the object's length and the object.
+    let item_length = 1 + encoded_len_varint(length) as u64 + length;
+    encode_varint(item_length, out);
     out.push(ITEM_OBJECT);
     encode_varint(length, out);
     object.encode_raw(out);
@@ -147,7 +149,8 @@ impl SnapshotDecoder {
 fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {
     match item {
         SnapshotItem { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
-            state.put(state.share_spec(object, None));
+            let old = None;
+            state.put(state.share_spec(object, old));
         }
         SnapshotItem { request: Some(request), object: None } => {
             state.record_request(&request.id, request.version);
@@ -399,6 +402,7 @@ fn read_frame(file: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     Ok((kind, record))
 }
 
+/// Returns the file ID (16 bytes), the frame number (8) and the kind (1), concatenated.
 fn frame_context(id: &[u8; 16], number: u64, kind: u8) -> [u8; 25] {
     let mut context = [0; 25];
     context[..16].copy_from_slice(id);

@@ -175,11 +175,13 @@ impl RaftStateMachine<Types> for StateMachine {
         snapshot: StateSnapshot,
     ) -> io::Result<()> {
         // At startup, openraft reinstalls the snapshot that is already on disk.
-        if self.latest_snapshot.lock().as_ref().map(|(m, _)| m) != Some(meta) {
+        let is_on_disk =
+            self.latest_snapshot.lock().as_ref().is_some_and(|(latest, _)| latest == meta);
+        if !is_on_disk {
             write_snapshot(&self.file, meta, &snapshot).await?;
         }
 
-        // Frees the previous tables.
+        // Restoring frees the previous tables, which takes long if they are large.
         run_long_computation(|| self.restore(meta.clone(), snapshot));
         Ok(())
     }
@@ -207,7 +209,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
         let meta = self.meta.clone();
         let snapshot = self.snapshot.clone();
 
-        // Frees the objects that only the previous snapshot contains.
+        // Replacing the previous snapshot frees the objects that only it has, which can take long.
         run_long_computation(|| {
             let mut latest = self.latest.lock();
             // A newer snapshot may have arrived from the leader during the write.

@@ -25,6 +25,21 @@ use super::{
 #[error("failed to decode {0}")]
 pub(crate) struct WireError(pub(crate) &'static str);
 
+/// Values of [`WireAppendResponse::outcome`].
+mod append_outcome {
+    pub(super) const SUCCESS: u32 = 0;
+    pub(super) const PARTIAL_SUCCESS: u32 = 1;
+    pub(super) const CONFLICT: u32 = 2;
+    pub(super) const HIGHER_VOTE: u32 = 3;
+}
+
+/// Values of [`WireTransferResponse::outcome`].
+mod transfer_outcome {
+    pub(super) const ACCEPTED: u32 = 0;
+    pub(super) const VOTE_CHANGED: u32 = 1;
+    pub(super) const LOG_NOT_FLUSHED: u32 = 2;
+}
+
 /// Term and index of a log entry.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct LogIdRecord {
@@ -97,7 +112,7 @@ pub(crate) struct Heartbeat {
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct WireAppendResponse {
-    /// Result code: 0 for success, 1 for partial success, 2 for conflict, 3 for a higher vote.
+    /// One of the constants in [`append_outcome`].
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
     #[prost(message, optional, tag = "2")]
@@ -145,7 +160,7 @@ pub(crate) struct WireTransferRequest {
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct WireTransferResponse {
-    /// Result code: 0 if accepted, 1 if the vote changed, 2 if the log is not flushed.
+    /// One of the constants in [`transfer_outcome`].
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
     #[prost(message, optional, tag = "2")]
@@ -382,12 +397,18 @@ impl From<AppendEntriesResponse<Types>> for WireAppendResponse {
     fn from(response: AppendEntriesResponse<Types>) -> Self {
         use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
         match response {
-            Success => Self::default(),
-            PartialSuccess(matched) => {
-                Self { outcome: 1, matched: matched.as_ref().map(Into::into), vote: None }
-            }
-            Conflict => Self { outcome: 2, ..Self::default() },
-            HigherVote(vote) => Self { outcome: 3, matched: None, vote: Some((&vote).into()) },
+            Success => Self { outcome: append_outcome::SUCCESS, ..Self::default() },
+            PartialSuccess(matched) => Self {
+                outcome: append_outcome::PARTIAL_SUCCESS,
+                matched: matched.as_ref().map(Into::into),
+                vote: None,
+            },
+            Conflict => Self { outcome: append_outcome::CONFLICT, ..Self::default() },
+            HigherVote(vote) => Self {
+                outcome: append_outcome::HIGHER_VOTE,
+                matched: None,
+                vote: Some((&vote).into()),
+            },
         }
     }
 }
@@ -395,24 +416,32 @@ impl From<AppendEntriesResponse<Types>> for WireAppendResponse {
 impl WireAppendResponse {
     pub(crate) fn into_response(self) -> Result<AppendEntriesResponse<Types>, WireError> {
         Ok(match self.outcome {
-            0 => AppendEntriesResponse::Success,
-            1 => AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into)),
-            2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(required_vote(self.vote)?),
+            append_outcome::SUCCESS => AppendEntriesResponse::Success,
+            append_outcome::PARTIAL_SUCCESS => {
+                AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into))
+            }
+            append_outcome::CONFLICT => AppendEntriesResponse::Conflict,
+            append_outcome::HIGHER_VOTE => {
+                AppendEntriesResponse::HigherVote(required_vote(self.vote)?)
+            }
             _ => return Err(WireError("append response")),
         })
     }
 }
 
 impl WireVoteRequest {
-    pub(crate) fn new(target: u64, pre_vote: bool, request: &VoteRequest<Types>) -> Self {
+    pub(crate) fn new(target: u64, request: &VoteRequest<Types>) -> Self {
         Self {
             target,
             vote: Some((&request.vote).into()),
             last_log_id: request.last_log_id.as_ref().map(Into::into),
             leadership_transfer: request.leadership_transfer,
-            pre_vote,
+            pre_vote: false,
         }
+    }
+
+    pub(crate) fn pre_vote(target: u64, request: &VoteRequest<Types>) -> Self {
+        Self { pre_vote: true, ..Self::new(target, request) }
     }
 
     pub(crate) fn into_request(self) -> Result<VoteRequest<Types>, WireError> {
@@ -465,15 +494,15 @@ impl WireTransferRequest {
 impl From<TransferLeaderResponse<Types>> for WireTransferResponse {
     fn from(response: TransferLeaderResponse<Types>) -> Self {
         match response {
-            Ok(()) => Self::default(),
+            Ok(()) => Self { outcome: transfer_outcome::ACCEPTED, ..Self::default() },
             Err(TransferLeaderError::VoteChanged { expected, actual }) => Self {
-                outcome: 1,
+                outcome: transfer_outcome::VOTE_CHANGED,
                 expected_vote: Some((&expected).into()),
                 actual_vote: Some((&actual).into()),
                 ..Self::default()
             },
             Err(TransferLeaderError::LogNotFlushed { expected, actual }) => Self {
-                outcome: 2,
+                outcome: transfer_outcome::LOG_NOT_FLUSHED,
                 expected_last: expected.as_ref().map(Into::into),
                 actual_last: actual.as_ref().map(Into::into),
                 ..Self::default()
@@ -485,12 +514,12 @@ impl From<TransferLeaderResponse<Types>> for WireTransferResponse {
 impl WireTransferResponse {
     pub(crate) fn into_response(self) -> Result<TransferLeaderResponse<Types>, WireError> {
         Ok(match self.outcome {
-            0 => Ok(()),
-            1 => Err(TransferLeaderError::VoteChanged {
+            transfer_outcome::ACCEPTED => Ok(()),
+            transfer_outcome::VOTE_CHANGED => Err(TransferLeaderError::VoteChanged {
                 expected: required_vote(self.expected_vote)?,
                 actual: required_vote(self.actual_vote)?,
             }),
-            2 => Err(TransferLeaderError::LogNotFlushed {
+            transfer_outcome::LOG_NOT_FLUSHED => Err(TransferLeaderError::LogNotFlushed {
                 expected: self.expected_last.map(Into::into),
                 actual: self.actual_last.map(Into::into),
             }),

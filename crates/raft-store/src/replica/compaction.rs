@@ -47,7 +47,7 @@ impl Compactor {
         };
 
         // Fast path that avoids a filesystem access.
-        if self.log.bytes_after(None) <= threshold {
+        if self.log.total_bytes() <= threshold {
             return;
         }
 
@@ -57,13 +57,18 @@ impl Compactor {
         let snapshot_index = consensus.metrics().snapshot.map(|log_id| log_id.index);
         let trigger = consensus.raft.trigger();
 
-        // An error means that the core has stopped, which `spawn_monitor` handles.
+        // The triggers fail only if the core has stopped, which `spawn_monitor` handles.
         if self.log.bytes_after(snapshot_index) > max_bytes {
             let _ = trigger.snapshot().await;
-        } else if let (Some(purge_index), Some(snapshot)) =
-            (self.log.purge_index_to_fit(2 * max_bytes), snapshot_index)
+            return;
+        }
+
+        // The entries that are retained for slow followers can be large too. Only those that the
+        // snapshot covers can be purged.
+        if let Some(purge_index) = self.log.purge_index_to_fit(2 * max_bytes)
+            && let Some(snapshot_index) = snapshot_index
         {
-            let _ = trigger.purge_log(purge_index.min(snapshot)).await;
+            let _ = trigger.purge_log(purge_index.min(snapshot_index)).await;
         }
     }
 

@@ -48,7 +48,8 @@ impl Replica {
                     () = sleep(IDLE_INTERVAL) => {}
                 }
 
-                compactor.compact(&consensus, replica.check_disk_space().is_err()).await;
+                let is_disk_full = replica.check_disk_space().is_err();
+                compactor.compact(&consensus, is_disk_full).await;
                 replica.resume_joint_consensus(&consensus);
                 log_reachability(&mut unreachable, &consensus);
             }

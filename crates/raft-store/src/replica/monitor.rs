@@ -69,7 +69,8 @@ impl Monitor {
             // The group is published first, so that it contains the published leader.
             self.publish_group();
             let current = self.consensus.leadership();
-            let has_lease = current.is_leader && self.group_members.borrow().len() > 1;
+            // A leader loses its lease if the other members fall silent, which changes no metrics.
+            let lease_can_expire = current.is_leader && self.group_members.borrow().len() > 1;
             self.leadership.send_if_modified(|previous| {
                 let changed = *previous != current;
                 *previous = current;
@@ -92,10 +93,11 @@ impl Monitor {
                 Err(error) => break error.to_string(),
             }
 
+            // If the core has stopped, one more round reads the reason from its final metrics.
             is_core_running = tokio::select! {
                 biased;
                 changed = metrics.changed() => changed.is_ok(),
-                () = tokio::time::sleep(self.lease_check_interval), if has_lease => true,
+                () = tokio::time::sleep(self.lease_check_interval), if lease_can_expire => true,
             };
         };
 

@@ -108,7 +108,9 @@ impl Replica {
 
             // openraft's lease has a fixed length, but the leader may have requested a longer
             // timeout, and time during which this member was not running does not count.
-            reply.granted &= !consensus.timer.has_live_leader();
+            if consensus.timer.has_live_leader() {
+                reply.granted = false;
+            }
             if reply.granted {
                 consensus.timer.record_pre_vote();
             }
@@ -173,7 +175,10 @@ impl Replica {
         let mut bytes = 0;
         let end = loop {
             let frame = next_frame(&mut chunks).await?.ok_or_else(truncated_error)?;
-            consensus.record_contact(&vote, None);
+
+            // A transfer can outlast the election timeout, so each frame counts as contact.
+            let requested_timeout = None;
+            consensus.record_contact(&vote, requested_timeout);
             if let Some(end) = frame.end {
                 break end;
             }

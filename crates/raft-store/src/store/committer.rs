@@ -4,6 +4,10 @@
 //! Only one command is in flight at a time. The next batch is built on the expected result of that
 //! command and is only proposed if the command succeeds; otherwise its transactions are retried.
 //! Each transaction therefore observes all previous ones, even if they share a sync.
+//!
+//! The first transaction that writes makes a batch *open*, and later ones join it. A task then
+//! *closes* it and proposes its command, which is *in flight* until Raft reports the [`Outcome`].
+//! An open batch is *abandoned* if its base becomes invalid or one of its callers times out.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -338,7 +342,11 @@ impl Committer {
         while idle_yields < IDLE_YIELDS && Instant::now() < deadline {
             tokio::task::yield_now().await;
             let count = self.queue().transaction_count(id);
-            idle_yields = if count > last_count { 0 } else { idle_yields + 1 };
+            if count > last_count {
+                idle_yields = 0;
+            } else {
+                idle_yields += 1;
+            }
             last_count = count;
         }
     }

@@ -52,8 +52,10 @@ impl PrecomputedCell {
         base: &Arc<State>,
     ) -> Option<AppliedCommand> {
         let precomputed = self.0.lock().take()?;
-        let matches = precomputed.position == position && Arc::ptr_eq(&precomputed.base, base);
-        (matches && precomputed.command == *command).then_some(precomputed.applied)
+        let matches = precomputed.position == position
+            && Arc::ptr_eq(&precomputed.base, base)
+            && precomputed.command == *command;
+        if matches { Some(precomputed.applied) } else { None }
     }
 }
 
@@ -69,6 +71,8 @@ pub(crate) fn apply(
     command: RaftCommand,
     index: u64,
 ) -> Result<AppliedCommand, StoreError> {
+    // The proposer has given its objects the version at which it expected the command. If another
+    // entry has taken that index, the versions are wrong. An index of 0 means no expectation.
     if command.index != 0 && command.index != index {
         let expected_index = command.index;
         let message =
@@ -96,7 +100,8 @@ pub(crate) fn apply(
     let mut state = base.clone();
     state.version = index;
 
-    // Release old names first, so that name uniqueness does not depend on the order of actions.
+    // Remove deleted and renamed objects first. Their old names are then free for any action, so
+    // that name uniqueness does not depend on the order of actions.
     for step in &steps {
         let old = match step {
             ValidatedAction::Remove { old } => old,
@@ -110,14 +115,10 @@ pub(crate) fn apply(
         state.remove(object::kind(old), object::id(old));
     }
 
+    let proposed_at = UnixTime::from_nanos(command.proposed_at_ns);
     let mut changes = Vec::with_capacity(steps.len());
     for step in steps {
-        changes.push(apply_action(
-            &mut state,
-            step,
-            index,
-            UnixTime::from_nanos(command.proposed_at_ns),
-        )?);
+        changes.push(apply_action(&mut state, step, index, proposed_at)?);
     }
     for request_id in &command.request_ids {
         state.record_request(request_id, index);
@@ -144,6 +145,8 @@ fn validate_action(
         Some(Act::Update(object)) => {
             let (kind, id) = validated_key(&object)?;
             let old = require_object(base, kind, &id)?;
+            // A batch sends objects that already have their new version, so it states the version
+            // that they replace separately.
             let expected = if base_version == 0 { object::version(&object) } else { base_version };
             let actual = object::version(&old);
             if expected != actual {
@@ -173,6 +176,7 @@ fn apply_action(
 ) -> Result<Change, StoreError> {
     let (mut object, old) = match step {
         ValidatedAction::Remove { old } => {
+            // `apply` has already removed the object.
             let object = Arc::clone(&old);
             return Ok(Change { action: Action::Removed, object, old: Some(old) });
         }

@@ -13,10 +13,13 @@ use crate::tables::change::{Action, Change};
 
 /// Protobuf keys matching `proto/`: the field number and wire type 2 (length-delimited) or 0
 /// (varint).
-const COMMAND_ACTIONS: u8 = 1 << 3 | 2;
-const ACTION_CREATE: u8 = 1 << 3 | 2;
-const ACTION_UPDATE: u8 = 2 << 3 | 2;
+const COMMAND_ACTIONS: u8 = (1 << 3) | 2;
+const ACTION_CREATE: u8 = (1 << 3) | 2;
+const ACTION_UPDATE: u8 = (2 << 3) | 2;
 const ACTION_BASE_VERSION: u8 = 4 << 3;
+
+/// The base version of an action that replaces no object. Protobuf omits this default value.
+const NO_BASE_VERSION: u64 = 0;
 
 /// Encodes a command that applies `changes` at `index`.
 pub(crate) fn encode(
@@ -29,7 +32,7 @@ pub(crate) fn encode(
     for change in changes {
         match (change.action, &change.old) {
             (Action::Removed, _) => encode_removal(&mut out, &change.object),
-            (_, None) => encode_object(&mut out, ACTION_CREATE, &change.object, 0),
+            (_, None) => encode_object(&mut out, ACTION_CREATE, &change.object, NO_BASE_VERSION),
             (_, Some(old)) => {
                 encode_object(&mut out, ACTION_UPDATE, &change.object, object::version(old));
             }
@@ -47,10 +50,12 @@ pub(crate) fn encode(
     out.into()
 }
 
+/// Appends an action that creates or updates `object`, depending on `key`.
 fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64) {
+    // The action's size precedes its fields, each of which has a one-byte key.
     let length = object.encoded_len();
     let mut size = 1 + encoded_len_varint(length as u64) + length;
-    if base_version != 0 {
+    if base_version != NO_BASE_VERSION {
         size += 1 + encoded_len_varint(base_version);
     }
 
@@ -59,7 +64,7 @@ fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64)
     out.push(key);
     encode_varint(length as u64, out);
     object.encode_raw(out);
-    if base_version != 0 {
+    if base_version != NO_BASE_VERSION {
         out.push(ACTION_BASE_VERSION);
         encode_varint(base_version, out);
     }
@@ -68,7 +73,10 @@ fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64)
 fn encode_removal(out: &mut Vec<u8>, object: &Object) {
     let kind = object::kind(object) as i32;
     let id = object::id(object).to_owned();
-    let action = StoreAction { action: Some(Act::Remove(Remove { kind, id })), base_version: 0 };
+    let action = StoreAction {
+        action: Some(Act::Remove(Remove { kind, id })),
+        base_version: NO_BASE_VERSION,
+    };
     out.push(COMMAND_ACTIONS);
     encode_varint(action.encoded_len() as u64, out);
     action.encode_raw(out);

@@ -1,5 +1,9 @@
 //! Decodes a [`RaftCommand`] with one allocation for each distinct task spec. A command can contain
 //! thousands of tasks, and their specs are most of its size.
+//!
+//! The messages are nested as command, action, object, task and spec. Each level intercepts only
+//! the field that leads to the next, and leaves all others to prost. Protobuf merges a singular
+//! field that occurs several times, so repeated occurrences are left to prost as well.
 
 use std::collections::HashMap;
 
@@ -19,15 +23,24 @@ const ACTION_UPDATE: u32 = 2;
 const OBJECT_TASK: u32 = 3;
 const TASK_SPEC: u32 = 3;
 
+/// The response of an interceptor to a field.
+#[derive(PartialEq)]
+enum Field {
+    Handled,
+    /// The regular decoder must handle the field.
+    Declined,
+}
+
 /// Returns the same command as [`Message::decode`]. Its tasks share their specs with each other and
 /// with those in `state`.
 pub(crate) fn decode_command(state: &State, bytes: &[u8]) -> Result<RaftCommand, DecodeError> {
     let mut decoder = Decoder { state, specs: HashMap::new() };
     decode_with(bytes, |command: &mut RaftCommand, field, body| {
-        if field == COMMAND_ACTIONS {
-            command.actions.push(decoder.action(body)?);
+        if field != COMMAND_ACTIONS {
+            return Ok(Field::Declined);
         }
-        Ok(field == COMMAND_ACTIONS)
+        command.actions.push(decoder.action(body)?);
+        Ok(Field::Handled)
     })
 }
 
@@ -40,46 +53,52 @@ struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     fn action(&mut self, bytes: &'a [u8]) -> Result<StoreAction, DecodeError> {
         decode_with(bytes, |action: &mut StoreAction, field, body| {
-            action.action = match (field, &action.action) {
-                (ACTION_CREATE, None) => Some(Action::Create(self.object(body)?)),
-                (ACTION_UPDATE, None) => Some(Action::Update(self.object(body)?)),
-                _ => return Ok(false),
+            if action.action.is_some() {
+                return Ok(Field::Declined);
+            }
+            action.action = match field {
+                ACTION_CREATE => Some(Action::Create(self.object(body)?)),
+                ACTION_UPDATE => Some(Action::Update(self.object(body)?)),
+                _ => return Ok(Field::Declined),
             };
-            Ok(true)
+            Ok(Field::Handled)
         })
     }
 
     fn object(&mut self, bytes: &'a [u8]) -> Result<Object, DecodeError> {
         decode_with(bytes, |object: &mut Object, field, body| {
-            let is_task = field == OBJECT_TASK && object.object.is_none();
-            if is_task {
-                *object = self.task(body)?.into_object();
+            if field != OBJECT_TASK || object.object.is_some() {
+                return Ok(Field::Declined);
             }
-            Ok(is_task)
+            *object = self.task(body)?.into_object();
+            Ok(Field::Handled)
         })
     }
 
     fn task(&mut self, bytes: &'a [u8]) -> Result<Task, DecodeError> {
+        // Decode everything except the spec, and remember where that is.
         let mut encoded_spec = None;
-        let mut spec_count = 0;
+        let mut is_spec_repeated = false;
         let mut task: Task = decode_with(bytes, |_, field, body| {
-            if field == TASK_SPEC {
-                encoded_spec = Some(body);
-                spec_count += 1;
+            if field != TASK_SPEC {
+                return Ok(Field::Declined);
             }
-            Ok(field == TASK_SPEC)
+            is_spec_repeated = encoded_spec.is_some();
+            encoded_spec = Some(body);
+            Ok(Field::Handled)
         })?;
 
-        // Protobuf merges a field that occurs several times, which only the regular decoder does.
-        let (Some(encoded_spec), 1) = (encoded_spec, spec_count) else {
+        if is_spec_repeated {
             return Task::decode(bytes);
-        };
+        }
+        let Some(encoded_spec) = encoded_spec else { return Ok(task) };
 
         if let Some(spec) = self.specs.get(encoded_spec) {
             task.spec = Some(spec.clone());
             return Ok(task);
         }
 
+        // This is the command's first task with this spec, but a stored task may already have it.
         task.spec = Some(TaskSpec::decode(encoded_spec)?.into());
         self.state.share_task_spec(&mut task);
         if let Some(spec) = &task.spec {
@@ -89,24 +108,24 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Decodes a message. Each length-delimited field is first offered to `intercept`, which returns
-/// whether it has handled it.
+/// Decodes a message. Each length-delimited field is first offered to `intercept`, which receives
+/// the message so far, the field number and the field's content.
 fn decode_with<'a, M: Message + Default>(
     mut bytes: &'a [u8],
-    mut intercept: impl FnMut(&mut M, u32, &'a [u8]) -> Result<bool, DecodeError>,
+    mut intercept: impl FnMut(&mut M, u32, &'a [u8]) -> Result<Field, DecodeError>,
 ) -> Result<M, DecodeError> {
     let mut message = M::default();
     while !bytes.is_empty() {
         let (field, wire_type) = decode_key(&mut bytes)?;
 
-        // `bytes` advances past the field only if it is intercepted.
-        let mut rest = bytes;
+        // The length is read from a copy, because prost needs it again if the field is declined.
+        let mut after_length = bytes;
         if wire_type == WireType::LengthDelimited
-            && let Ok(length) = usize::try_from(decode_varint(&mut rest)?)
-            && let Some((body, rest)) = rest.split_at_checked(length)
-            && intercept(&mut message, field, body)?
+            && let Ok(length) = usize::try_from(decode_varint(&mut after_length)?)
+            && let Some((body, after_field)) = after_length.split_at_checked(length)
+            && intercept(&mut message, field, body)? == Field::Handled
         {
-            bytes = rest;
+            bytes = after_field;
         } else {
             message.merge_field(field, wire_type, &mut bytes, DecodeContext::default())?;
         }

@@ -49,6 +49,7 @@ impl Key {
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
         let id = self.to_words();
         let prefix = prefix.to_words();
+        // The last byte holds the length. For `INVALID`, it exceeds the maximum.
         let length = usize::from(prefix.as_flattened()[MAX_ID_BYTES]);
         length <= MAX_ID_BYTES && id.as_flattened()[..length] == prefix.as_flattened()[..length]
     }

@@ -13,11 +13,16 @@ use super::key::Key;
 /// Maximum number of additions in front of a node's tree.
 const MAX_ADDITIONS: usize = 32;
 
-/// The tasks of one node.
+/// The tasks of one node: a linked list of recent additions that ends in a tree.
 #[derive(Clone)]
 enum Tasks {
     Tree(OrdSet<Key>),
-    Added { id: Key, additions: usize, rest: Arc<Tasks> },
+    /// `additions` is the length of the list from here, including `id`.
+    Added {
+        id: Key,
+        additions: usize,
+        rest: Arc<Tasks>,
+    },
 }
 
 impl Tasks {
@@ -106,8 +111,14 @@ impl NodeIndex {
 
     /// Returns the IDs of the node's tasks in order.
     pub(crate) fn get(&self, node: Key) -> impl Iterator<Item = &Key> {
-        let (added, tree) = self.0.get(&node).map(|tasks| tasks.split()).unzip();
-        let mut added = added.into_iter().flatten().peekable();
+        let (added, tree) = match self.0.get(&node) {
+            Some(tasks) => {
+                let (added, tree) = tasks.split();
+                (added, Some(tree))
+            }
+            None => (Vec::new(), None),
+        };
+        let mut added = added.into_iter().peekable();
         let mut tree = tree.into_iter().flatten().peekable();
 
         // Merge the two sorted sequences.

@@ -9,7 +9,8 @@ use swarm_api::{
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
 pub(crate) const KIND_COUNT: usize = 14;
 
-// Check tasks first, because they are the most common objects.
+// Evaluates `$body` with `$inner` bound to the typed content of the object `$value`, or `$default`
+// if the object is empty. Tasks are checked first, because they are the most common objects.
 macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,

@@ -72,7 +72,8 @@ impl Table {
         &'a self,
         later: &'a Table,
     ) -> impl Iterator<Item = (Option<&'a Arc<Object>>, Option<&'a Arc<Object>>)> {
-        let diff = (!self.by_id.ptr_eq(&later.by_id)).then(|| self.by_id.diff(&later.by_id));
+        let is_unchanged = self.by_id.ptr_eq(&later.by_id);
+        let diff = if is_unchanged { None } else { Some(self.by_id.diff(&later.by_id)) };
         diff.into_iter().flatten().map(|item| match item {
             DiffItem::Add(_, Row(new)) => (None, Some(new)),
             DiffItem::Update { old: (_, Row(old)), new: (_, Row(new)) } => (Some(old), Some(new)),
@@ -281,7 +282,12 @@ impl State {
     pub(crate) fn share_spec(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let stored = old.and_then(Task::from_object).and_then(|old| old.spec.as_ref());
-            if !stored.zip(task.spec.as_ref()).is_some_and(|(stored, new)| stored.ptr_eq(new)) {
+            // An update usually starts from a clone of the stored task, which shares its spec.
+            let is_shared = match (stored, &task.spec) {
+                (Some(stored), Some(new)) => stored.ptr_eq(new),
+                _ => false,
+            };
+            if !is_shared {
                 self.share_task_spec(task);
             }
         }

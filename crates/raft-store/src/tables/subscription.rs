@@ -27,6 +27,13 @@ const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 #[error("subscriber fell behind and must resynchronize")]
 pub struct Lagged;
 
+/// Selects the buffer of [`History`] that a subscriber reads.
+#[derive(Clone, Copy, PartialEq)]
+enum Buffer {
+    All,
+    WithoutTasks,
+}
+
 /// Recent commits. A second buffer omits tasks, so that a large deployment does not evict the
 /// changes to other objects.
 #[derive(Default)]
@@ -44,8 +51,11 @@ impl History {
         }
 
         self.all.push(commit);
-        self.all.evict(MAX_BUFFERED_CHANGES, u64::MAX);
-        // The commits in both buffers share their objects.
+        let any_version = u64::MAX;
+        self.all.evict(MAX_BUFFERED_CHANGES, any_version);
+
+        // The commits in both buffers share their objects, so evicting one that `all` still has
+        // would free no memory.
         self.without_tasks.evict(MIN_BUFFERED_WITHOUT_TASKS, self.all.evicted_version);
     }
 }
@@ -220,27 +230,29 @@ impl Subscription {
 
         let changes: Vec<Change> =
             commit.changes.iter().filter(|change| self.selects(change)).cloned().collect();
-        let version = commit.version;
-        (!changes.is_empty()).then(|| Arc::new(Commit { version, changes }))
+        if changes.is_empty() {
+            return None;
+        }
+        Some(Arc::new(Commit { version: commit.version, changes }))
     }
 
     /// Waits for the next commit. After [`Lagged`], it keeps failing until [`Self::resync`] is
     /// called. Cancel safe.
     pub async fn next(&mut self) -> Result<Arc<Commit>, Lagged> {
-        self.wait_for_next(self.may_match_tasks()).await
+        self.wait_for_next(self.required_buffer()).await
     }
 
     /// Like [`Self::next`], but skips changes to tasks, which therefore cost nothing and cannot
     /// cause [`Lagged`].
     pub async fn next_without_tasks(&mut self) -> Result<Arc<Commit>, Lagged> {
-        self.wait_for_next(false).await
+        self.wait_for_next(Buffer::WithoutTasks).await
     }
 
-    async fn wait_for_next(&mut self, has_tasks: bool) -> Result<Arc<Commit>, Lagged> {
+    async fn wait_for_next(&mut self, buffer: Buffer) -> Result<Arc<Commit>, Lagged> {
         loop {
             // Mark before reading, so that a later commit wakes the subscriber.
             self.notifier.mark_unchanged();
-            let next = self.take_next(has_tasks)?;
+            let next = self.take_next(buffer)?;
             if let Some(commit) = next {
                 self.cursor = commit.version;
                 match self.filter_commit(&commit) {
@@ -257,7 +269,7 @@ impl Subscription {
 
     /// Returns the next commit if one is available, without waiting.
     pub fn try_next(&mut self) -> Result<Option<Arc<Commit>>, Lagged> {
-        while let Some(commit) = self.take_next(self.may_match_tasks())? {
+        while let Some(commit) = self.take_next(self.required_buffer())? {
             self.cursor = commit.version;
             if let Some(commit) = self.filter_commit(&commit) {
                 return Ok(Some(commit));
@@ -266,18 +278,23 @@ impl Subscription {
         Ok(None)
     }
 
-    fn may_match_tasks(&self) -> bool {
-        self.selectors.is_empty()
+    /// Returns the smallest buffer that has all changes that the selectors can match.
+    fn required_buffer(&self) -> Buffer {
+        let may_match_tasks = self.selectors.is_empty()
             || self
                 .selectors
                 .iter()
-                .any(|selector| selector.kind.is_none_or(|kind| kind == Kind::Task))
+                .any(|selector| selector.kind.is_none_or(|kind| kind == Kind::Task));
+        if may_match_tasks { Buffer::All } else { Buffer::WithoutTasks }
     }
 
     /// Returns the first commit after the cursor, and advances the view if there is no later one.
-    fn take_next(&mut self, has_tasks: bool) -> Result<Option<Arc<Commit>>, Lagged> {
+    fn take_next(&mut self, buffer: Buffer) -> Result<Option<Arc<Commit>>, Lagged> {
         let history = self.publisher.recent();
-        let recent = if has_tasks { &history.all } else { &history.without_tasks };
+        let recent = match buffer {
+            Buffer::All => &history.all,
+            Buffer::WithoutTasks => &history.without_tasks,
+        };
         let next = recent.first_after(self.cursor)?.cloned();
 
         let is_last = next.as_ref().is_some_and(|commit| {
@@ -285,7 +302,7 @@ impl Subscription {
         });
         // Skipped task changes must advance the view too, which would otherwise retain the old
         // tasks.
-        let has_skipped = !has_tasks && next.is_none();
+        let has_skipped = buffer == Buffer::WithoutTasks && next.is_none();
         if !is_last && !has_skipped {
             return Ok(next);
         }

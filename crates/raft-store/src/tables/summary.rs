@@ -34,6 +34,8 @@ impl TaskSummaries {
 
     /// Replaces `old` with `new`. `None` means that the task does not exist.
     pub(crate) fn update_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        // Add before subtracting. Otherwise an update of a service's only task would remove the
+        // summary in between.
         if let Some(task) = new {
             let running = self.count_as_running(task);
             let service = Key::from(task.service_id());
@@ -78,9 +80,15 @@ impl TaskSummaries {
         }
     }
 
+    /// Returns the task's contribution to [`TaskSummary::running`], which is 0 or 1.
     fn count_as_running(&self, task: &Task) -> u64 {
-        let is_down = |node_id| self.down_nodes.contains(&Key::from(node_id));
-        u64::from(is_running(task) && !task.node_id().is_some_and(is_down))
+        if !is_running(task) {
+            return 0;
+        }
+
+        let is_node_down =
+            task.node_id().is_some_and(|id| self.down_nodes.contains(&Key::from(id)));
+        if is_node_down { 0 } else { 1 }
     }
 }
 

@@ -68,8 +68,11 @@ impl Transaction {
             return Err(already_exists::<T>(object.name()));
         }
 
-        let index = self.put(object, None);
-        self.undo_log[index].base_version = 0;
+        // If this transaction has removed the object before, its undo record still has the version
+        // of the removed object, on which no later update may be based.
+        let old = None;
+        let position = self.put(object, old);
+        self.undo_log[position].base_version = 0;
         Ok(())
     }
 

@@ -58,6 +58,7 @@ fn not_found<T: Stored>(reference: &str) -> ResolveError {
     ResolveError::NotFound { kind: T::NOUN, reference: reference.to_owned() }
 }
 
+/// Calls [`Stored::from_object`] on a table row, in a form that can be passed to `filter_map`.
 fn downcast<T: Stored>(object: &Arc<Object>) -> Option<&T> {
     T::from_object(object)
 }
@@ -151,8 +152,10 @@ impl View {
         }
     }
 
-    /// Returns the nodes with this hostname. If exactly one is not down and it has no hostname
-    /// conflict, returns only that node. Empty for other kinds.
+    /// Returns the nodes that the hostname can refer to. Empty for other kinds.
+    ///
+    /// A host that left and rejoined has old entries that are down. They are omitted if exactly one
+    /// node is up, unless that node has a hostname conflict.
     fn by_hostname<'a, T: Stored>(&'a self, hostname: &str) -> Vec<&'a T> {
         if T::KIND != Node::KIND {
             return Vec::new();
@@ -160,27 +163,31 @@ impl View {
 
         let mut up = Vec::new();
         let mut down = Vec::new();
-        let mut is_contested = false;
+        let mut has_conflict = false;
         for object in self.0.table(T::KIND).iter() {
             let Some(node) = Node::from_object(object) else { continue };
 
+            if node.hostname() != hostname {
+                continue;
+            }
             // A node that renames itself must not make another node's name ambiguous.
-            if node.hostname() != hostname || (node.is_renamed() && node.has_hostname_conflict()) {
+            if node.is_renamed() && node.has_hostname_conflict() {
                 continue;
             }
 
             if node.is_down() {
                 down.push(object);
             } else {
-                is_contested |= node.has_hostname_conflict();
+                has_conflict |= node.has_hostname_conflict();
                 up.push(object);
             }
         }
 
-        let candidates = if up.len() == 1 && !is_contested { up } else { [up, down].concat() };
+        let candidates = if up.len() == 1 && !has_conflict { up } else { [up, down].concat() };
         candidates.into_iter().filter_map(downcast).collect()
     }
 
+    /// Returns the objects with the IDs that an index has yielded.
     fn lookup<'a, T: Stored>(
         &'a self,
         ids: impl Iterator<Item = &'a Key>,
@@ -193,7 +200,8 @@ impl View {
     pub fn tasks_by_service(&self, service_id: &Id<Service>) -> impl Iterator<Item = &Task> {
         let service = Key::from(service_id);
         let index = &self.0.indexes().tasks_by_spec_version;
-        self.lookup(index.range_while((service, 0), move |(id, _)| *id == service))
+        let first = (service, u64::MIN);
+        self.lookup(index.range_while(first, move |(id, _)| *id == service))
     }
 
     /// Returns the service's tasks that have another spec version than the service, without reading
@@ -201,10 +209,13 @@ impl View {
     pub fn outdated_tasks<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
         let id = Key::from(service.id());
         let current = service.spec_version;
+
+        // The index is ordered by service and spec version. Tasks can be newer than their service,
+        // because an automatic rollback restores an earlier version.
         let index = &self.0.indexes().tasks_by_spec_version;
-        let older = index.range_while((id, 0), move |key| *key < (id, current));
-        // An automatic rollback restores an earlier version.
-        let newer = index.range_while((id, current + 1), move |(other, _)| *other == id);
+        let older = index
+            .range_while((id, u64::MIN), move |&(other, version)| other == id && version < current);
+        let newer = index.range_while((id, current + 1), move |&(other, _)| other == id);
         self.lookup(older.chain(newer))
     }
 
@@ -216,10 +227,11 @@ impl View {
     /// Returns the first task of each service, including removed services. The cost is proportional
     /// to the number of services.
     pub fn first_task_per_service(&self) -> impl Iterator<Item = &Task> {
-        let mut next = (Key::MIN, 0);
+        let index = &self.0.indexes().tasks_by_spec_version;
+        let mut next = (Key::MIN, u64::MIN);
         std::iter::from_fn(move || {
-            let ((service, _), task) =
-                self.0.indexes().tasks_by_spec_version.first_at_or_after(next)?;
+            let ((service, _), task) = index.first_at_or_after(next)?;
+            // No task has this spec version, so the next search lands on the next service.
             next = (*service, u64::MAX);
             self.0.table(Task::KIND).get(*task).and_then(downcast)
         })
@@ -252,6 +264,7 @@ impl View {
 
     /// Returns the tasks that should no longer run, whether or not they have stopped.
     pub fn tasks_desired_to_stop(&self) -> impl Iterator<Item = &Task> {
+        // This index has a single group, whose key is `()`.
         self.lookup(self.0.indexes().tasks_desired_to_stop.get(()))
     }
 

@@ -24,6 +24,8 @@ const PREALLOCATE_BYTES: u64 = 64 << 20;
 const PREALLOCATE_DIVISOR: u64 = 8;
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Unit of `st_blocks`, regardless of the filesystem's block size.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Maximum time to wait for disk space while opening the database, which may write to repair it.
 /// After the timeout, the daemon exits and the service manager restarts it, so it can be stopped
@@ -72,7 +74,8 @@ impl FullDiskPolicy {
             // The limit is read again each time, because `set_wait` can end the wait.
             let max_wait = Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
             let waiting = result.as_ref().is_err_and(is_full) && start.elapsed() < max_wait;
-            if self.waiting.swap(waiting, Ordering::AcqRel) != waiting {
+            let was_waiting = self.waiting.swap(waiting, Ordering::AcqRel);
+            if waiting != was_waiting {
                 tracing::warn!(path = %path.display(), waiting,
                     "raft log write is waiting for disk space");
             }
@@ -101,7 +104,8 @@ impl PreallocatedFile {
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
         let backend = FileBackend::new(file.try_clone()?)?;
         let opened = Self { backend, file, path: path.to_owned(), full_disk };
-        opened.preallocate(0);
+        let previous_bytes = 0;
+        opened.preallocate(previous_bytes);
         Ok(opened)
     }
 
@@ -111,8 +115,9 @@ impl PreallocatedFile {
     fn preallocate(&self, previous_bytes: u64) {
         let Ok(space) = DiskSpace::measure(&self.path) else { return };
         let allocated = allocated_bytes(&self.path);
-        let target = PREALLOCATE_BYTES.min(space.total_bytes / PREALLOCATE_DIVISOR);
-        let mut target = target.min(previous_bytes.max(allocated + space.free_bytes / 2));
+        let desired = PREALLOCATE_BYTES.min(space.total_bytes / PREALLOCATE_DIVISOR);
+        let allowed = previous_bytes.max(allocated + space.free_bytes / 2);
+        let mut target = desired.min(allowed);
 
         while target > allocated_bytes(&self.path) {
             match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
@@ -129,7 +134,7 @@ impl PreallocatedFile {
 
 /// Returns the number of bytes allocated to the file.
 pub(super) fn allocated_bytes(path: &Path) -> u64 {
-    path.metadata().map_or(0, |file| file.blocks().saturating_mul(512))
+    path.metadata().map_or(0, |file| file.blocks().saturating_mul(STAT_BLOCK_BYTES))
 }
 
 impl StorageBackend for PreallocatedFile {

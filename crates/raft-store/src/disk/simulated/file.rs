@@ -19,8 +19,11 @@ pub(crate) struct VolatileFile(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
+    /// The content that reads return.
     current: Vec<u8>,
+    /// The content that survives any power loss.
     durable: Vec<u8>,
+    /// The operations that lead from `durable` to `current`.
     pending: Vec<Operation>,
     powered_off: bool,
 }
@@ -51,9 +54,12 @@ impl Operation {
 
     /// Applies the operation fully, partially or not at all.
     fn apply_randomly(&self, image: &mut Vec<u8>, rng: &mut StdRng) {
+        const LOST: i32 = 0;
+        const TORN: i32 = 1;
+
         match (rng.random_range(0..3), self) {
-            (0, _) => {}
-            (1, Self::Write(offset, data)) => {
+            (LOST, _) => {}
+            (TORN, Self::Write(offset, data)) => {
                 for (n, sector) in data.chunks(SECTOR_SIZE).enumerate() {
                     if rng.random() {
                         write_at(image, offset + n * SECTOR_SIZE, sector);

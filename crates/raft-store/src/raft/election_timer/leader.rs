@@ -1,5 +1,9 @@
 //! Leader-side timer. Tracks quorum heartbeat latency to derive the requested election timeout and
 //! to pause heartbeats after quorum loss. The caller supplies the current time.
+//!
+//! Both are based on the *ack age*: the age of the newest heartbeat that a quorum has acknowledged.
+//! It grows steadily, and drops when a newer heartbeat is acknowledged. Its peak before a drop is
+//! the *latency*. If it keeps growing, the leader has lost its quorum.
 
 use std::time::Duration;
 
@@ -18,8 +22,10 @@ pub(super) struct LeaderTimer {
     /// Age of the newest quorum-acknowledged heartbeat at the last tick.
     ack_age: Duration,
     last_tick: Instant,
-    /// Highest latency in the current and the previous window.
-    max_latency: [Duration; 2],
+    /// Highest latency since `window_start`.
+    current_max_latency: Duration,
+    /// Highest latency in the window before.
+    previous_max_latency: Duration,
     window_start: Instant,
 }
 
@@ -27,23 +33,34 @@ impl LeaderTimer {
     /// Creates the timer for a newly elected leader, starting with the followers' current election
     /// timeout.
     pub(super) fn new(timeouts: Timeouts, now: Instant, election_timeout: Duration) -> Self {
-        let max_latency = [election_timeout / LATENCY_FACTOR, Duration::ZERO];
-        Self { timeouts, ack_age: Duration::ZERO, last_tick: now, max_latency, window_start: now }
+        Self {
+            timeouts,
+            ack_age: Duration::ZERO,
+            last_tick: now,
+            // This is the latency that results in `election_timeout`.
+            current_max_latency: election_timeout / LATENCY_FACTOR,
+            previous_max_latency: Duration::ZERO,
+            window_start: now,
+        }
     }
 
     /// Records the age of the newest quorum-acknowledged heartbeat, or `None` if no heartbeat was
     /// acknowledged yet.
     pub(super) fn tick(&mut self, now: Instant, ack_age: Option<Duration>) {
         if now - self.window_start >= LATENCY_WINDOW {
-            self.max_latency = [Duration::ZERO, self.max_latency[0]];
+            self.previous_max_latency = self.current_max_latency;
+            self.current_max_latency = Duration::ZERO;
             self.window_start = now;
         }
 
         let ack_age = ack_age.unwrap_or_else(|| self.current_ack_age(now));
-        // The age grows until an acknowledgment arrives. A gap above the maximum timeout is an
-        // outage and is not recorded as latency.
-        if ack_age < self.ack_age && self.ack_age <= self.timeouts.max_timeout() {
-            self.max_latency[0] = self.max_latency[0].max(self.ack_age);
+
+        // If the age has dropped, an acknowledgment has arrived and the last age was a peak. A
+        // peak above the maximum timeout was an outage, which says nothing about the latency.
+        let has_new_ack = ack_age < self.ack_age;
+        let was_outage = self.ack_age > self.timeouts.max_timeout();
+        if has_new_ack && !was_outage {
+            self.current_max_latency = self.current_max_latency.max(self.ack_age);
         }
 
         self.ack_age = ack_age;
@@ -52,8 +69,8 @@ impl LeaderTimer {
 
     /// Returns the election timeout to request from followers.
     pub(super) fn election_timeout(&self) -> Duration {
-        self.timeouts
-            .clamp_election_timeout(self.max_latency[0].max(self.max_latency[1]) * LATENCY_FACTOR)
+        let max_latency = self.current_max_latency.max(self.previous_max_latency);
+        self.timeouts.clamp_election_timeout(max_latency * LATENCY_FACTOR)
     }
 
     /// Returns whether a quorum is still guaranteed to reject other candidates.
@@ -66,9 +83,10 @@ impl LeaderTimer {
     /// heartbeats. The leader therefore alternates between pausing and sending, for one election
     /// timeout each.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
-        let period = self.timeouts.with_jitter(self.election_timeout(), 1.0);
-        let periods = self.current_ack_age(now).as_nanos() / period.as_nanos().max(1);
-        periods % 2 == 1
+        // Period 0 is normal operation. The leader pauses in periods 1, 3, 5 and so on.
+        let period = self.timeouts.with_max_jitter(self.election_timeout());
+        let period_number = self.current_ack_age(now).as_nanos() / period.as_nanos().max(1);
+        period_number % 2 == 1
     }
 
     /// Returns the current age of the newest quorum-acknowledged heartbeat.

@@ -51,8 +51,14 @@ impl Timeouts {
         election_timeout.mul_f64(1.0 + spread * jitter)
     }
 
+    /// Returns the longest timeout that any member can pick for `election_timeout`.
+    pub(crate) fn with_max_jitter(&self, election_timeout: Duration) -> Duration {
+        self.with_jitter(election_timeout, 1.0)
+    }
+
     /// Returns the delay before the next election after `attempts` failed elections.
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
+        // There is no leader to protect, so the first delay is shorter than an election timeout.
         let min = self.election_range.0 / 4;
         let max = self.election_range.1 / 2;
         let first = min + max.saturating_sub(min).mul_f64(jitter);

@@ -23,12 +23,13 @@ impl Log {
 
         // Without preallocation, the remaining free space is all that the log can grow into.
         let free_bytes = if backend.preallocation_failed() { writable_bytes } else { 0 };
-        fits(self.bytes_after(None), backend.allocated_bytes(), free_bytes)
+        fits(self.total_bytes(), backend.allocated_bytes(), free_bytes)
     }
 
     /// Returns the total entry size in bytes to retain while the disk is full.
     pub(crate) fn max_bytes_when_full(&self) -> u64 {
         let allocated = self.0.backend().map_or(0, |backend| backend.allocated_bytes());
+        // Use a quarter of the entry bytes that the allocation could hold.
         (allocated / (4 * SPACE_AMPLIFICATION)).max(HEADROOM_BYTES)
     }
 

@@ -5,6 +5,7 @@ use swarm_api::time::UnixTime;
 
 use super::*;
 use crate::Lagged;
+use crate::raft::membership::FormerVoters;
 
 /// Compile-time check that all futures are `Send`.
 fn _assert_futures_are_send(replica: &Replica) {
@@ -108,10 +109,13 @@ async fn completes_abandoned_joint_consensus() {
     joiner.prepare_join(2).await.unwrap();
     let consensus = group[0].consensus().unwrap();
     let nodes = BTreeMap::from([(2, (&member(2)).into())]);
-    consensus.change_membership(openraft::ChangeMembers::AddNodes(nodes), true).await.unwrap();
+    consensus
+        .change_membership(openraft::ChangeMembers::AddNodes(nodes), FormerVoters::KeepAsLearners)
+        .await
+        .unwrap();
     cluster.partition(2);
     let add_voter = openraft::ChangeMembers::AddVoterIds([2].into());
-    let abandoned = consensus.change_membership(add_voter, true);
+    let abandoned = consensus.change_membership(add_voter, FormerVoters::KeepAsLearners);
     tokio::time::timeout(Duration::from_millis(200), abandoned).await.unwrap_err();
     assert!(consensus.is_joint_leader(), "group should be in joint consensus");
     let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
