@@ -38,6 +38,7 @@ impl NetworkConnector {
         attachment: NetworkAttachment,
     ) -> Result<ConnectResult, AllocationError> {
         self.0.update(view);
+        // The pass only allocates addresses, so it needs neither IDs nor the time.
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, UnixTime::EPOCH, &mut no_ids);
         let mut pools = IpPools::new(&pass);
@@ -50,7 +51,10 @@ impl NetworkConnector {
 
         let mut task = task.clone();
         task.networks.push(NetworkAttachment { address, ..attachment });
+
+        // The pass has changed at most the task's node and the one network.
         let node = pass.nodes.into_values().next();
-        Ok(ConnectResult { task, node, network: pass.networks.into_values().next() })
+        let network = pass.networks.into_values().next();
+        Ok(ConnectResult { task, node, network })
     }
 }

@@ -9,7 +9,7 @@ use swarm_api::Schedule;
 use swarm_api::time::UnixTime;
 
 /// Maximum number of missed occurrences that are counted.
-const MAX_OCCURRENCES: u64 = 1000;
+const MAX_OCCURRENCES: usize = 1000;
 
 /// Error for an invalid schedule.
 #[derive(Debug, thiserror::Error, PartialEq)]
@@ -63,7 +63,8 @@ impl CronSchedule {
     pub fn next_after(&self, time: UnixTime) -> Option<UnixTime> {
         let from = Timestamp::from_nanosecond(i128::from(time.as_nanos())).ok()?;
         let from = from.to_zoned_datetime(self.zone.clone());
-        let next = self.cron.find_next_occurrence(&from, false).ok()?;
+        let is_inclusive = false;
+        let next = self.cron.find_next_occurrence(&from, is_inclusive).ok()?;
         i64::try_from(next.timestamp().as_nanosecond()).ok().map(UnixTime::from_nanos)
     }
 
@@ -71,7 +72,7 @@ impl CronSchedule {
     /// must be an occurrence.
     pub fn count_occurrences(&self, first: UnixTime, now: UnixTime) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));
-        times.take_while(|time| *time <= now).zip(0..MAX_OCCURRENCES).count() as u64
+        times.take_while(|time| *time <= now).take(MAX_OCCURRENCES).count() as u64
     }
 
     /// Formats a timestamp in the schedule's time zone.
@@ -139,7 +140,7 @@ mod tests {
         assert_eq!(minutely.count_occurrences(UnixTime::EPOCH, UnixTime::EPOCH + 180 * SECOND), 4);
         assert_eq!(
             minutely.count_occurrences(UnixTime::EPOCH, UnixTime::from_nanos(i64::MAX / 2)),
-            MAX_OCCURRENCES
+            MAX_OCCURRENCES as u64
         );
     }
 

@@ -10,10 +10,13 @@ use super::pass::Pass;
 use super::pass::cache::PassCache;
 use super::schedule::volume_affinity::has_writable_volumes;
 use super::schedule::{network_drivers, scheduler_view, task_group};
-use super::slot::bound_copy::next_copy;
+use super::slot::bound_copy::next_node;
 use super::slot::replicas;
 use super::volume::binding::managed_claims;
 use super::volume::site::{Site, describe, find_site};
+
+/// The `rank` of a node on which the task cannot run. The other nodes are ranked from 1.
+const INELIGIBLE: usize = 0;
 
 /// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a
 /// new task of the service. The result is sorted with the best node first.
@@ -49,14 +52,15 @@ pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: UnixTim
     fits
 }
 
-/// Ranks `preferred` first among the eligible nodes. Rank 0 marks an ineligible node.
+/// Ranks `preferred` first among the eligible nodes.
 fn prefer_node(preferred: &Id<Node>, fits: &mut [NodeFit]) {
-    fits.sort_by_key(|fit| (fit.rank == 0, fit.node_id != preferred, fit.rank));
+    // `false` sorts first, so ineligible nodes come last.
+    fits.sort_by_key(|fit| (fit.rank == INELIGIBLE, fit.node_id != preferred, fit.rank));
 
     let mut next_rank = 1;
     for fit in fits {
         fit.has_volumes = fit.node_id == preferred;
-        if fit.rank > 0 {
+        if fit.rank != INELIGIBLE {
             fit.rank = next_rank;
             next_rank += 1;
         }
@@ -67,21 +71,24 @@ fn prefer_node(preferred: &Id<Node>, fits: &mut [NodeFit]) {
 fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits: &mut [NodeFit]) {
     let site = find_site(pass, spec, volumes);
     for fit in fits.iter_mut() {
-        fit.has_volumes = volumes.iter().any(|volume| next_copy(volume).0 == Some(&fit.node_id));
+        fit.has_volumes = volumes.iter().any(|volume| next_node(volume) == Some(&fit.node_id));
         let failure = match &site {
             Site::Anywhere | Site::AnotherNode(_) => continue,
             Site::Node(node_id) if *node_id == fit.node_id => {
-                fit.rank = fit.rank.min(1);
+                // This is the only candidate, so it ranks first unless a filter has excluded it.
+                if fit.rank != INELIGIBLE {
+                    fit.rank = 1;
+                }
                 continue;
             }
             Site::Node(_) => describe(pass, volumes),
             Site::Unavailable(reason) => reason.clone(),
         };
         fit.failed_filters.push(failure);
-        fit.rank = 0;
+        fit.rank = INELIGIBLE;
     }
 
-    fits.sort_by_key(|fit| (fit.rank == 0, fit.rank, !fit.has_volumes));
+    fits.sort_by_key(|fit| (fit.rank == INELIGIBLE, fit.rank, !fit.has_volumes));
 }
 
 /// Returns the node that holds the task's writable volumes, which is preferred for the slot's next

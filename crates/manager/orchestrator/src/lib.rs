@@ -1,14 +1,16 @@
 //! The reconciler. Each pass computes changes from one store snapshot and commits them in one
 //! transaction.
 //!
-//! A pass is a pure function of the view and the current time, with four stages:
+//! A pass is a pure function of the view and the current time. Its stages run in this order:
 //!
-//! 1. `volume` advances the operations of managed volumes and stops the tasks that they affect.
-//! 2. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances
+//! 1. `allocate` assigns subnets and VXLAN IDs to networks.
+//! 2. `orchestrate::enforce` evicts tasks from nodes that no longer meet their requirements.
+//! 3. `volume` advances the operations of managed volumes and stops the tasks that they affect.
+//! 4. `orchestrate` determines each service's tasks: it creates and restarts tasks, advances
 //!    updates and prunes history.
-//! 3. `allocate` assigns subnets to networks, virtual IPs and ports to services, and addresses to
-//!    tasks and nodes.
-//! 4. `schedule` assigns tasks to nodes and binds them to their volumes.
+//! 5. `schedule` assigns tasks to nodes and binds them to their volumes. It calls `allocate` for
+//!    the virtual IPs and ports of the services, and for the addresses of the tasks that it places.
+//! 6. `allocate` updates the addresses of nodes, and deletes removed networks that are unused.
 //!
 //! The stages operate on a `Pass`, which overlays pending changes on the view, and group a
 //! service's tasks by `slot`. They never call agents; the dispatcher delivers the committed
@@ -95,9 +97,10 @@ fn compute_scoped_plan(
     services.retain(|id| scope.allows_service(id));
     let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
 
+    // The address pools are built on first use, because many passes allocate nothing.
     let mut pools = None;
-    let waiting_services =
-        schedule::schedule_pending(pass, &mut pools, wakeup_times.keys().cloned());
+    let orchestrated = wakeup_times.keys().cloned();
+    let waiting_services = schedule::schedule_pending(pass, &mut pools, orchestrated);
 
     let unattached =
         pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
@@ -109,6 +112,7 @@ fn compute_scoped_plan(
         allocate::release_networks(pass);
     }
 
+    // Tell the runner which services need more passes, and which need fewer.
     let mut blocked_services = BTreeSet::new();
     let mut settled_services = BTreeSet::new();
     for service in wakeup_times.keys().filter_map(|id| pass.service(id)) {

@@ -39,7 +39,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
     let Some(service) = pass.service(service_id).cloned() else {
         remove_all_tasks(pass, service_id);
         reap::shut_down_unassigned(pass, service_id);
-        reap::reap_tasks(pass, service_id, None);
+        reap::reap_removed_tasks(pass, service_id);
         return wakeup;
     };
 
@@ -53,6 +53,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
         if service.is_global() {
             global::reconcile(pass, &service);
         } else {
+            // During a canary release, additional replicas get the stable version.
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
 
@@ -74,7 +75,8 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
     restart::start_prepared_tasks(pass, &service, &mut wakeup);
     dependents::restart_if_replaced(pass, service_id);
     reap::shut_down_unassigned(pass, service_id);
-    reap::reap_tasks(pass, service_id, Some(&service));
+    reap::reap_removed_tasks(pass, service_id);
+    reap::reap_history(pass, &service);
     wakeup
 }
 

@@ -192,9 +192,11 @@ impl<'a> Pass<'a> {
 
     /// Adds or replaces a task.
     pub(crate) fn put_task(&mut self, task: Task) {
+        // `pending` is `Some(None)` if the task was deleted in this pass.
         let stored = self.view.get::<Task>(task.id());
         let pending = self.tasks.get(task.id()).map(Option::as_deref);
-        if pending.unwrap_or(stored) == Some(&task) {
+        let current = pending.unwrap_or(stored);
+        if current == Some(&task) {
             return;
         }
 
@@ -273,7 +275,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns a sort key by creation; higher is newer. Uses the store index because manager clocks
-    /// may differ.
+    /// may differ. A task that was created in this pass has no index yet, and is the newest.
     pub(crate) fn creation_order(&self, task: &Task) -> u64 {
         task.meta().map_or(u64::MAX, |m| m.created_index)
     }

@@ -60,7 +60,7 @@ fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Ta
 
     // Skip tasks that are already being moved, and tasks that must stay with their volumes.
     tasks.retain(|t| t.eviction_reason.is_empty() && t.volumes.is_empty());
-    (has_all_replicas && !tasks.is_empty()).then_some(tasks)
+    if has_all_replicas && !tasks.is_empty() { Some(tasks) } else { None }
 }
 
 fn is_running(task: &Task) -> bool {

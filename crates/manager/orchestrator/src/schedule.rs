@@ -71,11 +71,13 @@ pub(crate) fn is_pending(task: &Task) -> bool {
 fn pending_tasks(pass: &Pass<'_>, service_id: &Id<Service>) -> Vec<Task> {
     let pending = pass.tasks_of_service(service_id).filter(|t| is_pending(t));
     let mut tasks: Vec<&Task> = pending.collect();
-    tasks.sort_by(|a, b| (a.slot, a.id()).cmp(&(b.slot, b.id())));
+    tasks.sort_by_key(|task| (task.slot, task.id()));
     tasks.into_iter().cloned().collect()
 }
 
 fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pending: PendingTasks) {
+    // The scheduler's view is too large to clone for each pass. It is borrowed from the cache and
+    // returned unchanged, because this pass may not be committed.
     let mut cluster = pass.cache.take_scheduler_view();
     apply_pass_changes(pass, &mut cluster);
     place_tasks(pass, pools, pending, &mut cluster);

@@ -33,6 +33,7 @@ pub async fn simulate(
     start: UnixTime,
     cancel: &CancellationToken,
 ) -> Result<bool, ReconcileError> {
+    // The simulated time is an atomic integer, so that the runner's clock can share it.
     let time = Arc::new(AtomicI64::new(start.as_nanos()));
     let clock_time = Arc::clone(&time);
     let clock = Clock::new(move || {
@@ -68,7 +69,9 @@ pub async fn simulate(
         let view = store.view();
         let next_wakeup = runner.next_wakeup(|id| !is_cron_job(&view, id));
         let Some(wake_at) = next_wakeup.filter(|time| *time <= end) else { return Ok(true) };
-        time.store(wake_at.max(now + Duration::from_nanos(1)).as_nanos(), Ordering::Relaxed);
+        // Time must advance even if the wake-up is already due.
+        let next_time = wake_at.max(now + Duration::from_nanos(1));
+        time.store(next_time.as_nanos(), Ordering::Relaxed);
     }
 
     Ok(false)
@@ -129,7 +132,8 @@ impl SimulatedAgents {
         let updates: Vec<(&Id<Node>, TaskStatusUpdate)> =
             tasks.filter_map(|task| Some((task.node_id()?, next_status(&view, task)?))).collect();
 
-        // A commit lets these tasks proceed without changing them.
+        // A task that waits for a volume operation can proceed once the operation is committed.
+        // That changes only the volume, so the task must be checked again in the next round.
         let awaiting = pending.iter().filter(|id| {
             view.get::<Task>(id).is_some_and(|task| volume::is_awaiting_volumes(&view, task))
         });

@@ -1,4 +1,9 @@
 //! Grouping of a service's tasks by slot, and task predicates shared by the steps of a pass.
+//!
+//! A task has a *desired* state, which the managers only raise, and an *observed* state, which its
+//! node reports. It is *live* if it should run and has not terminated. A *replacement* is usually
+//! created with the desired state `Ready`: its node *prepares* it, but it starts only when a later
+//! pass raises that state. The task that it replaces in the slot is its *predecessor*.
 
 pub(crate) mod bound_copy;
 pub(crate) mod new_task;
@@ -58,9 +63,7 @@ pub(crate) fn tasks_by_slot<'d>(
     }
 
     for tasks in slots.values_mut() {
-        tasks.sort_by(|a, b| {
-            (pass.creation_order(a), a.id()).cmp(&(pass.creation_order(b), b.id()))
-        });
+        tasks.sort_by_key(|task| (pass.creation_order(task), task.id()));
     }
     slots
 }
@@ -84,7 +87,8 @@ pub(crate) fn exited_unexpectedly(task: &Task) -> bool {
         && termination_reason(task) != TerminationReason::Evicted
 }
 
-/// Returns whether the task terminated without being stopped by the manager or by a node restart.
+/// Like [`exited_unexpectedly`], but excludes tasks that ended because their node restarted. Only
+/// the remaining terminations say something about the task's spec.
 pub(crate) fn self_terminated(task: &Task) -> bool {
     exited_unexpectedly(task) && termination_reason(task) != TerminationReason::NodeRestarted
 }

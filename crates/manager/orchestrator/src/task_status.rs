@@ -143,7 +143,10 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
         .allocated_addresses
         .retain(|network_id, address| accepts_address(task, Id::new(network_id), address));
 
-    status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
+    // Only a task that is bound to volumes and has not started can be waiting for them.
+    if task.volumes.is_empty() || status.state() >= TaskState::Running {
+        status.awaiting_volumes = false;
+    }
     let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
     status.created_volumes.truncate(mount_count);
     status.created_volumes.retain(|volume| name::validate_volume(volume).is_ok());

@@ -1,5 +1,17 @@
 //! Managed volumes. See `docs/design/volumes.md`.
 //!
+//! # Terms
+//!
+//! - A *copy* is the data of a volume on one node, identified by a *generation* number.
+//! - The *current* copy is the one that tasks use. Its node is the volume's *owner*.
+//! - A move or restore creates a *staged* copy, and ends by *committing* it as the current one.
+//! - A *retained* copy is an outdated one, which is kept until it expires.
+//! - A *claim* is a named mount of a task, with the volume name that it resolves to.
+//! - A task is *bound* to one generation of each managed volume that it claims.
+//! - A node's *inventory* is the list of volumes that it reports.
+//!
+//! # Modules
+//!
 //! - `operation` advances moves, backups, restores and verifications, and commits ownership.
 //! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
 //! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already

@@ -49,7 +49,8 @@ impl UsedRanges {
             lowest_free_index(&index_ranges, count)?
         };
 
-        let address = u64::from(pool.network().to_bits()) + (index << (32 - prefix_len));
+        let subnet_size = 1_u64 << (32 - prefix_len);
+        let address = u64::from(pool.network().to_bits()) + index * subnet_size;
         Ipv4Net::new(Ipv4Addr::from_bits(u32::try_from(address).ok()?), prefix_len).ok()
     }
 

@@ -44,8 +44,9 @@ pub(crate) fn ipv6_pool(pass: &Pass<'_>) -> Ipv6Net {
 
 /// Returns a /48 in `fd00::/8` whose 40-bit global ID is a hash of the cluster ID.
 fn ula_pool(cluster_id: &str) -> Ipv6Net {
-    let global_id = u128::from(hash(cluster_id) >> 24);
-    Ipv6Net::new_assert(Ipv6Addr::from_bits(0xfd << 120 | global_id << 80), 48)
+    // RFC 4193: the byte `fd`, the global ID, and 80 bits for the subnet and the interface.
+    let global_id = u128::from(hash(cluster_id) >> (64 - 40));
+    Ipv6Net::new_assert(Ipv6Addr::from_bits((0xfd << 120) | (global_id << 80)), 48)
 }
 
 /// Returns the first free subnet, probing linearly from a hash of the network ID.
@@ -61,13 +62,13 @@ fn find_free(pass: &Pass<'_>, network_id: &Id<Network>) -> Option<Ipv6Net> {
     candidates.find(|net| !used.iter().any(|other| other.contains(net) || net.contains(other)))
 }
 
-/// Returns the number of subnets in `pool`.
+/// Returns the number of subnets in `pool`, capped at 2^63 so that it fits in a `u64`.
 pub(crate) fn subnet_count(pool: Ipv6Net) -> u64 {
     1_u64 << PREFIX_LEN.saturating_sub(pool.prefix_len()).min(63)
 }
 
 fn nth_subnet(pool: Ipv6Net, n: u64) -> Ipv6Net {
-    let address = pool.network().to_bits() | u128::from(n) << (128 - PREFIX_LEN);
+    let address = pool.network().to_bits() | (u128::from(n) << (128 - PREFIX_LEN));
     Ipv6Net::new_assert(Ipv6Addr::from_bits(address), PREFIX_LEN)
 }
 
@@ -80,7 +81,7 @@ pub(crate) fn claimed_subnet(network: &Network) -> Option<Ipv6Net> {
 /// Hashes `text`, mixing the better-distributed low bits into the high bits.
 fn hash(text: &str) -> u64 {
     let hash = id::stable_hash(text);
-    hash ^ hash << 32
+    hash ^ (hash << 32)
 }
 
 #[cfg(test)]

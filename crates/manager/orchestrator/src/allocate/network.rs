@@ -27,6 +27,7 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
 
     for mut network in pending {
         if needs_vni(&network) {
+            // 0 means unallocated, so a later pass tries again.
             network.vni = find_free_vni(pass, network.id()).unwrap_or(0);
         }
         assign_subnets(pass, &mut network);
@@ -73,6 +74,8 @@ fn needs_allocation(network: &Network) -> bool {
         || (!requested.is_empty() && requested != network.subnets())
 }
 
+/// Sets the IPv4 subnets to those in the spec, or selects a free one if the spec has none. The
+/// network is left without a subnet if none can be selected yet.
 fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
     let requested = network.configured_subnets();
     if !network.subnet.is_empty() && requested.is_empty() {
@@ -91,9 +94,9 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
 
     if network.gateway.is_empty() {
         let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
-        let requested = ipam.iter().find_map(|config| config.gateway.parse::<Ipv4Addr>().ok());
-        let lowest = Ipv4Addr::from(u32::from(first.network()).saturating_add(1));
-        network.gateway = requested.unwrap_or(lowest).to_string();
+        let configured = ipam.iter().find_map(|config| config.gateway.parse::<Ipv4Addr>().ok());
+        let first_host = Ipv4Addr::from(u32::from(first.network()).saturating_add(1));
+        network.gateway = configured.unwrap_or(first_host).to_string();
     }
 }
 

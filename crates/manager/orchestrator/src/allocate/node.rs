@@ -23,13 +23,17 @@ pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, node
     needed.extend(
         node.container_attachments.iter().map(|container| container.network_id().to_owned()),
     );
+    // A removed network stays in the store, and attached, until its last address is released.
     needed.retain(|id| {
         pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
     });
 
     // The first node is created before the ingress network has a subnet.
-    needed
-        .extend(ingress_network(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id().to_owned()));
+    if let Some(ingress) = ingress_network(pass)
+        && !ingress.subnet.is_empty()
+    {
+        needed.insert(ingress.id().to_owned());
+    }
 
     let attached: BTreeSet<IdBuf<Network>> =
         node.attachments.iter().map(|a| a.network_id().to_owned()).collect();

@@ -20,6 +20,7 @@ use crate::pass::addresses::{AddressIndex, AddressRefs, adjust_count};
 /// Address pools by network ID, built lazily.
 pub(crate) struct IpPools {
     addresses: AddressIndex,
+    /// A network has an entry once it has been looked up. `None` means that it has no subnet.
     pools: BTreeMap<IdBuf<Network>, Option<IpPool>>,
 }
 
@@ -29,6 +30,7 @@ pub(crate) struct IpPool {
     /// Whether the network gets an additional subnet when it is exhausted.
     auto_expands: bool,
     subnets: Vec<Ipv4Net>,
+    /// The allocatable addresses of each subnet, as integers.
     ranges: Vec<RangeInclusive<u32>>,
     /// Gateways and other reserved addresses, which are never allocated.
     reserved: HashSet<u32>,
@@ -87,7 +89,7 @@ impl IpPools {
         network_id: &Id<Network>,
         address: &str,
     ) -> Result<(), AllocationError> {
-        let pool = self.require(pass, network_id)?;
+        let pool = self.get_or_error(pass, network_id)?;
 
         let requested = match address.parse::<Ipv4Addr>() {
             Ok(requested) if pool.contains_host(requested) => requested.to_bits(),
@@ -117,17 +119,23 @@ impl IpPools {
         network_id: &Id<Network>,
         address: IpAddr,
     ) -> Result<usize, AllocationError> {
-        let pool = self.require(pass, network_id)?;
-        let (count, is_excluded) = match address {
-            IpAddr::V4(ip) => {
-                (pool.usage.in_use.get(&ip.to_bits()), pool.reserved.contains(&ip.to_bits()))
-            }
-            IpAddr::V6(ip) => (pool.usage.static_ipv6.get(&ip), false),
+        let pool = self.get_or_error(pass, network_id)?;
+        let holders = match address {
+            IpAddr::V4(ip) => pool.usage.in_use.get(&ip.to_bits()),
+            IpAddr::V6(ip) => pool.usage.static_ipv6.get(&ip),
         };
-        Ok(count.map_or(0, |count| *count as usize) + usize::from(is_excluded))
+
+        let mut count = holders.map_or(0, |count| *count as usize);
+        if let IpAddr::V4(ip) = address
+            && pool.reserved.contains(&ip.to_bits())
+        {
+            count += 1;
+        }
+        Ok(count)
     }
 
-    /// Records another user of an address whose users have been counted.
+    /// Records another user of an address. [`Self::count_users`] must have been called for the
+    /// network, because this does nothing unless its pool has been built.
     pub(crate) fn add_user(&mut self, network_id: &Id<Network>, address: IpAddr) {
         let Some(Some(pool)) = self.pools.get_mut(network_id) else { return };
         let usage = Arc::make_mut(&mut pool.usage);
@@ -170,7 +178,7 @@ impl IpPools {
     }
 
     /// Like [`Self::get`], but fails with the reason that the network has no subnet.
-    fn require(
+    fn get_or_error(
         &mut self,
         pass: &Pass<'_>,
         network_id: &Id<Network>,
@@ -187,7 +195,7 @@ impl IpPools {
         network_id: &Id<Network>,
         select_address: fn(&mut IpPool) -> Option<u32>,
     ) -> Result<String, AllocationError> {
-        let pool = self.require(pass, network_id)?;
+        let pool = self.get_or_error(pass, network_id)?;
 
         let mut address = select_address(pool);
         if address.is_none()

@@ -1,4 +1,7 @@
 //! Allocation of routing mesh ports, which are unique per protocol across the cluster.
+//!
+//! A service *requests* the ports in its spec, where the number 0 asks for a dynamic one. It
+//! *holds* the ports that have been allocated in its endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 

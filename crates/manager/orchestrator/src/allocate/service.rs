@@ -18,6 +18,7 @@ pub(crate) fn allocate_service(
 ) -> Result<(), AllocationError> {
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
     let spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
+    // Ports and virtual IPs are independent, so an error in one is returned only at the end.
     let ports = allocate_ports(pass, &service, service.ports());
 
     let mut network_ids = match spec.mode() {
@@ -48,16 +49,18 @@ pub(crate) fn allocate_service(
         }
     }
 
-    let result = match ports {
-        Ok(ports) => {
-            endpoint.ports = ports;
-            vip_error.map_or(Ok(()), Err)
-        }
-        Err(error) => Err(error),
-    };
+    let mut port_error = None;
+    match ports {
+        Ok(ports) => endpoint.ports = ports,
+        Err(error) => port_error = Some(error),
+    }
     service.endpoint = Some(Endpoint { spec: Some(spec), ..endpoint });
     pass.put_service(service);
-    result
+
+    match port_error.or(vip_error) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Returns the service's cluster networks, including the ingress network if it publishes ingress

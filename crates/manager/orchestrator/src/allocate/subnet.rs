@@ -19,8 +19,8 @@ const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 /// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first
 /// node has reported its host routes.
 pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
-    let mut nodes = pass.all_nodes().peekable();
-    nodes.peek().is_none() || nodes.any(|node| node.is_ready() || has_described_itself(node))
+    let has_no_nodes = pass.all_nodes().next().is_none();
+    has_no_nodes || pass.all_nodes().any(|node| node.is_ready() || has_described_itself(node))
 }
 
 fn has_described_itself(node: &Node) -> bool {
@@ -71,9 +71,10 @@ pub(crate) fn can_expand(network: &Network) -> bool {
 pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &Id<Network>) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
 
+    // To double the network, the new subnet must be as large as all existing ones together.
     let current_size: u64 = network.subnets().iter().map(address_count).sum();
-    let doubling_prefix_len =
-        32_u32.saturating_sub(current_size.max(1).next_power_of_two().trailing_zeros());
+    let host_bits = current_size.max(1).next_power_of_two().ilog2();
+    let doubling_prefix_len = 32_u32.saturating_sub(host_bits);
     let min_prefix_len = u8::try_from(doubling_prefix_len)
         .unwrap_or(MIN_EXPANSION_PREFIX_LEN)
         .max(MIN_EXPANSION_PREFIX_LEN);

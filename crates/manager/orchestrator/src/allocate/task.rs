@@ -33,6 +33,7 @@ pub(crate) fn attach_task(
         }
     }
 
+    // An attachment records only an IPv4 address, so static IPv6 addresses are counted here.
     for config in task.spec.iter().flat_map(|spec| &spec.networks) {
         if let Some(address) = config.static_ipv6() {
             pools.add_user(config.network_id(), address.into());

@@ -29,6 +29,7 @@ pub struct AddressUsage {
 /// Returns the usage of all networks and pools, including the maximum additional demand of
 /// `projection`.
 pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> AddressUsage {
+    // The pass is only read. It creates no tasks, so it needs neither IDs nor the time.
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, UnixTime::EPOCH, &mut no_ids);

@@ -32,6 +32,7 @@ impl NetworkConnector {
         requested: Vec<ContainerAttachment>,
     ) -> SyncResult {
         self.0.update(view);
+        // The pass only allocates addresses, so it needs neither IDs nor the time.
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, UnixTime::EPOCH, &mut no_ids);
 
@@ -115,10 +116,12 @@ impl AddressQuota<'_> {
                 return (pool.size() / 2).saturating_sub(used);
             }
 
-            // Keep at least as many addresses free as the containers use. The node may need one
-            // too.
+            // A network of fixed size must keep as many addresses free as the containers use. Each
+            // new address lowers the first number and raises the second, so half of the difference
+            // is available. A node that is not attached yet needs an address too.
             let is_attached = node.attachments.iter().any(|a| a.network_id() == network_id);
-            pool.free_count().saturating_sub(used + u64::from(!is_attached)) / 2
+            let node_addresses = if is_attached { 0 } else { 1 };
+            pool.free_count().saturating_sub(used + node_addresses) / 2
         });
 
         if *remaining == 0 {

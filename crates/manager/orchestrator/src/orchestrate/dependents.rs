@@ -120,7 +120,10 @@ fn force_update(mut service: Service, dependency: &str, now: UnixTime) -> Servic
 
     service.spec_version = service.version();
     service.dependents_restarted_version = Some(service.spec_version);
-    service.dependency_restart_version = (!has_own_update).then_some(service.spec_version);
+    // The tasks may be in the middle of the user's own update. It then stays an ordinary update,
+    // which can be rolled back if it fails.
+    service.dependency_restart_version =
+        if has_own_update { None } else { Some(service.spec_version) };
     service.update_status = None;
 
     if service.is_job() {

@@ -60,8 +60,15 @@ fn dependencies(service: &Service) -> &[Dependency] {
 
 fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let has_timed_out = ordering_deadline(pass, service).is_some_and(|time| time <= pass.now);
-    let mut awaited = dependencies(service).iter().filter(|d| !(d.ordering_only && has_timed_out));
-    awaited.find_map(|dependency| unmet_reason(pass, dependency))
+    for dependency in dependencies(service) {
+        if dependency.ordering_only && has_timed_out {
+            continue;
+        }
+        if let Some(reason) = unmet_reason(pass, dependency) {
+            return Some(reason);
+        }
+    }
+    None
 }
 
 /// Returns the status message of a task that waits for `dependency`, or `None` if it is met.
@@ -130,8 +137,8 @@ fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
 /// Returns whether the service starts a task without being scaled up or triggered by its schedule.
 fn is_expected_to_start(service: &Service) -> bool {
     let mode = service.spec.as_ref().and_then(|spec| spec.mode);
-    !matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas == 0)
-        && service.schedule().is_none()
+    let is_scaled_to_zero = matches!(mode, Some(Mode::Replicated(mode)) if mode.replicas == 0);
+    !is_scaled_to_zero && service.schedule().is_none()
 }
 
 /// Returns whether the task has the service's current spec version.

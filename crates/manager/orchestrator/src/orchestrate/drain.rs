@@ -42,11 +42,12 @@ impl DrainBudget {
 /// Returns the update parallelism minus the number of slots that are already moving.
 fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
-    let parallelism = match config.map_or(1, |u| u.parallelism) {
-        0 => return usize::MAX,
-        _ if service.is_job() => return usize::MAX,
-        n => usize::try_from(n).unwrap_or(usize::MAX),
-    };
+    let configured = config.map_or(1, |config| config.parallelism);
+    // A parallelism of 0 means unlimited.
+    if configured == 0 || service.is_job() {
+        return usize::MAX;
+    }
+    let parallelism = usize::try_from(configured).unwrap_or(usize::MAX);
 
     let moving =
         tasks_by_slot(pass, service.id()).into_values().filter(|tasks| is_moving(tasks)).count();
@@ -60,8 +61,10 @@ fn is_moving(tasks: &[&Task]) -> bool {
     newest.is_some_and(|t| t.state() < TaskState::Running && t.consecutive_failures == 0)
 }
 
-/// Moves a slot off a draining node. `tasks` are all of the slot's tasks and `live` is the active
-/// subset. The old task stops once the replacement is running or, if they cannot overlap, prepared.
+/// Moves a slot off a draining node. `tasks` are all of the slot's tasks and `live` are the live
+/// ones. The old task stops once the replacement is running or, if they cannot overlap, prepared.
+///
+/// A move takes several passes: one creates the replacement, and a later one stops the old task.
 pub(crate) fn drain_slot(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -131,6 +134,9 @@ fn create_replacement(
     });
     match failed_replacement {
         Some(failed) => retry_replacement(pass, service, failed, desired, wakeup),
-        None => replace_task(pass, service, last, desired, None),
+        None => {
+            let start_after = None;
+            replace_task(pass, service, last, desired, start_after);
+        }
     }
 }

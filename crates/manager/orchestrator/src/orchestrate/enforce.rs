@@ -10,7 +10,7 @@ use swarm_scheduler::NodeResources;
 
 use crate::pass::Pass;
 use crate::slot::Slot;
-use crate::slot::up_to_date::{matches_spec, meets_constraints};
+use crate::slot::up_to_date::{effective_spec, meets_constraints};
 
 /// Status message of an evicted task.
 const REASON: &str = "assigned node no longer meets constraints";
@@ -37,11 +37,12 @@ pub(crate) fn evict_ineligible_tasks(
     let mut evicted = Vec::new();
     for task in live {
         let violates_constraints = !satisfies_constraints(pass, node, task);
-        let may_stay = !violates_constraints
-            && (shares_reservation(pass, task)
-                || available.as_mut().is_none_or(|available| available.try_reserve(task)));
-        if may_stay {
-            continue;
+        if !violates_constraints {
+            let fits = shares_reservation(pass, task)
+                || available.as_mut().is_none_or(|available| available.try_reserve(task));
+            if fits {
+                continue;
+            }
         }
 
         let has_data = !task.volumes.is_empty() && task.state() == TaskState::Running;
@@ -83,7 +84,5 @@ fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
 /// against its own spec instead of the service's, so that a constraint change moves tasks through a
 /// rolling update.
 fn satisfies_constraints(pass: &Pass<'_>, node: &Node, task: &Task) -> bool {
-    let service = pass.service(task.service_id()).filter(|s| matches_spec(pass, s, task));
-    let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
-    spec.is_none_or(|spec| meets_constraints(node, spec))
+    effective_spec(pass, task).is_none_or(|spec| meets_constraints(node, spec))
 }

@@ -6,7 +6,7 @@ use swarm_api::id::IdBuf;
 use swarm_api::{Node, NodeAvailability, Service, TaskSpec, TaskState};
 
 use crate::pass::Pass;
-use crate::slot::new_task::{create_task, with_must_wait};
+use crate::slot::new_task::{create_task, initial_state};
 use crate::slot::restart_policy::is_occupied;
 use crate::slot::up_to_date::meets_constraints;
 use crate::slot::{Slot, tasks_by_slot};
@@ -33,15 +33,16 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
         let slot = Slot { node_id: Some(node_id.clone()), ..Slot::default() };
         let is_vacant = by_slot.get(&slot).is_none_or(|tasks| !is_occupied(tasks));
         if is_available && is_vacant {
-            to_create.push(with_must_wait(pass, &by_slot, slot));
+            let desired = initial_state(pass, service, &by_slot, &slot);
+            to_create.push((slot, desired));
         }
     }
 
     for (id, desired) in to_stop {
         pass.raise_desired_state(&id, desired);
     }
-    for (slot, must_wait) in to_create {
-        create_task(pass, service, &slot, must_wait);
+    for (slot, desired) in to_create {
+        create_task(pass, service, &slot, desired);
     }
 }
 

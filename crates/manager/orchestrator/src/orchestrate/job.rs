@@ -16,7 +16,7 @@ use crate::cron::CronSchedule;
 use crate::job;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::new_task::{create_task, with_must_wait};
+use crate::slot::new_task::{create_task, initial_state};
 use crate::slot::node_condition::{NodeCondition, may_be_running, stop_timeout};
 use crate::slot::restart_policy::is_occupied;
 use crate::slot::{Slot, tasks_by_slot};
@@ -29,8 +29,10 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut Wak
     let mut service = service.clone();
     start_due_run(pass.now, &mut service, wakeup);
 
+    // The runs are taken out so that they can be changed while the service is borrowed.
     let mut runs = std::mem::take(&mut service.job_status.get_or_insert_default().runs);
-    if stop_obsolete_runs(pass, &service, &runs, wakeup) {
+    let may_start_tasks = stop_obsolete_runs(pass, &service, &runs, wakeup);
+    if may_start_tasks {
         for run in runs.iter_mut().filter(|run| may_create_tasks(&service, run)) {
             advance_run(pass, &service, run);
         }
@@ -97,9 +99,11 @@ fn stop_obsolete_runs(
     wakeup: &mut WakeupTime,
 ) -> bool {
     let mut to_stop = Vec::new();
-    let mut stopped_by = None;
-    let started_at =
-        runs.last().and_then(|run| run.started_at.as_ref()).map_or(UnixTime::EPOCH, UnixTime::from);
+    // The obsolete tasks were shut down when the newest run started, so the wait counts from
+    // then.
+    let mut stop_deadline = None;
+    let newest_start = runs.last().and_then(|run| run.started_at.as_ref());
+    let newest_start = newest_start.map_or(UnixTime::EPOCH, UnixTime::from);
     for task in pass.tasks_of_service(service.id()) {
         let run = runs.iter().find(|run| run.iteration == task.job_iteration);
         let desired = match run.map(JobRun::state) {
@@ -108,7 +112,7 @@ fn stop_obsolete_runs(
             Some(_) => continue,
         };
         if may_be_running(pass, task) {
-            stopped_by = stopped_by.max(Some(started_at + stop_timeout(task)));
+            stop_deadline = stop_deadline.max(Some(newest_start + stop_timeout(task)));
         }
         to_stop.push((task.id().to_owned(), desired));
     }
@@ -117,7 +121,7 @@ fn stop_obsolete_runs(
         pass.raise_desired_state(&id, desired);
     }
 
-    match stopped_by {
+    match stop_deadline {
         Some(time) if time > pass.now => {
             wakeup.request_at(time);
             false
@@ -199,13 +203,17 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
     };
 
     let by_slot = tasks_by_slot(pass, service.id());
-    let to_create: Vec<(Slot, bool)> =
-        vacant.into_iter().map(|slot| with_must_wait(pass, &by_slot, slot)).collect();
-    for (slot, must_wait) in &to_create {
-        create_task(pass, service, slot, *must_wait);
+    let mut to_create = Vec::new();
+    for slot in vacant {
+        let desired = initial_state(pass, service, &by_slot, &slot);
+        to_create.push((slot, desired));
+    }
+    for (slot, desired) in &to_create {
+        create_task(pass, service, slot, *desired);
     }
 
     if progress.active_count > 0 || !to_create.is_empty() {
+        // A finished run becomes active again, for example when a node joins a global job.
         if run.state() != RunState::Active {
             run.set_state(RunState::Active);
             run.finished_at = None;

@@ -11,7 +11,8 @@ use crate::pass::wake::WakeupTime;
 
 /// Time a node must be down before its tasks are orphaned, which frees their addresses and ports
 /// and lets them be deleted. If the node returns, it is instructed to stop them.
-const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(ORPHAN_TIMEOUT_HOURS * 3600);
+const ORPHAN_TIMEOUT_HOURS: u64 = 24;
 
 /// Orphans the service's tasks on nodes that have been down for `ORPHAN_TIMEOUT`.
 pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, wakeup: &mut WakeupTime) {
@@ -25,7 +26,8 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, wakeup
     }
 
     for id in orphaned {
-        pass.set_observed_state(&id, TaskState::Orphaned, "node has been down for 24 hours");
+        let message = format!("node has been down for {ORPHAN_TIMEOUT_HOURS} hours");
+        pass.set_observed_state(&id, TaskState::Orphaned, &message);
     }
 }
 

@@ -28,24 +28,29 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &Id<Service>
     }
 }
 
-/// Deletes the service's removed tasks and excess history. `service` is `None` if the service was
-/// deleted.
-pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, service: Option<&Service>) {
-    let mut to_delete: Vec<IdBuf<Task>> = pass
+/// Deletes the service's tasks that are marked for removal and have stopped.
+pub(crate) fn reap_removed_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) {
+    let to_delete: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service_id)
         .filter(|task| task.desired_state() >= TaskState::Remove && task.is_terminal())
         .map(|task| task.id().to_owned())
         .collect();
 
-    if let Some(service) = service {
-        let limit = history_limit(pass, service);
-        for tasks in tasks_by_slot(pass, service_id).values() {
-            let retained = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
-            let retained: Vec<&Task> = retained.copied().collect();
-            let excess = retained.len().saturating_sub(limit);
-            let terminated = retained.into_iter().filter(|t| t.is_terminal() && !t.should_run());
-            to_delete.extend(terminated.take(excess).map(|t| t.id().to_owned()));
-        }
+    for id in &to_delete {
+        pass.remove_task(id);
+    }
+}
+
+/// Deletes the oldest terminated tasks of each slot that has more tasks than the history limit.
+pub(crate) fn reap_history(pass: &mut Pass<'_>, service: &Service) {
+    let limit = history_limit(pass, service);
+
+    let mut to_delete: Vec<IdBuf<Task>> = Vec::new();
+    for mut tasks in tasks_by_slot(pass, service.id()).into_values() {
+        tasks.retain(|task| task.desired_state() < TaskState::Remove);
+        let excess = tasks.len().saturating_sub(limit);
+        let terminated = tasks.into_iter().filter(|task| task.is_terminal() && !task.should_run());
+        to_delete.extend(terminated.take(excess).map(|task| task.id().to_owned()));
     }
 
     for id in &to_delete {

@@ -6,9 +6,9 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Service, Task, TaskState};
 
 use crate::pass::Pass;
-use crate::slot::new_task::{create_task, with_must_wait};
+use crate::slot::new_task::{create_task, initial_state};
 use crate::slot::restart_policy::is_occupied;
-use crate::slot::{Slot, may_overlap, replicas, tasks_by_slot};
+use crate::slot::{Slot, may_overlap, replicas, target_state, tasks_by_slot};
 use crate::volume::adopt::keep_order;
 
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
@@ -29,16 +29,23 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let free = (1..).filter(|number| !used.contains(number));
     // If the plan cannot hold all tasks, its commit triggers another pass, which creates the rest.
     let count = (target - occupied.len()).min(pass.remaining_capacity().max(1));
-    let missing: Vec<(Slot, bool)> = free
-        .take(count)
-        .map(|number| with_must_wait(pass, &by_slot, Slot { number, ..Slot::default() }))
-        .collect();
 
-    // Requests are waiting for a woken service, whose previous task may take its whole grace period
-    // to stop.
+    // When a request wakes a sleeping service, the client waits for the new task. The slot's
+    // previous task may still be stopping and take its whole grace period, so it is not awaited.
     let starts_at_once = service.is_wakeable() && may_overlap(service);
-    for (slot, must_wait) in missing {
-        create_task(pass, service, &slot, must_wait && !starts_at_once);
+
+    let mut to_create = Vec::new();
+    for number in free.take(count) {
+        let slot = Slot { number, ..Slot::default() };
+        let desired = if starts_at_once {
+            target_state(service)
+        } else {
+            initial_state(pass, service, &by_slot, &slot)
+        };
+        to_create.push((slot, desired));
+    }
+    for (slot, desired) in to_create {
+        create_task(pass, service, &slot, desired);
     }
 }
 

@@ -70,6 +70,7 @@ fn restart_slot(
         }
     }
 
+    // A task on a lost node is treated as terminated, although it will not report that.
     let (terminated, live): (Vec<&Task>, Vec<&Task>) = tasks
         .iter()
         .filter(|task| task.should_run() && !task.is_completed_job_task())
@@ -85,6 +86,8 @@ fn restart_slot(
     for task in &terminated {
         pass.raise_desired_state(task.id(), TaskState::Shutdown);
     }
+
+    // A slot that still has a live task needs no restart, but that task may have to move.
     if !live.is_empty() {
         return drain::drain_slot(pass, service, tasks, &live, budget, wakeup);
     }
@@ -123,7 +126,7 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> O
     let would_spin = exited_unexpectedly(task)
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && should_restart(task, slot_tasks);
-    would_spin.then_some(due)
+    if would_spin { Some(due) } else { None }
 }
 
 /// Shuts down redundant tasks. A slot keeps at most one target task (on a healthy node and, if
@@ -149,6 +152,7 @@ pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
         });
 
         for mut group in [targets, replaced] {
+            // The preferred task of each group is last, and stays.
             group.pop();
             surplus.extend(group.into_iter().map(|task| task.id().to_owned()));
         }
@@ -180,7 +184,8 @@ pub(crate) fn start_prepared_tasks(
 
             // With stop-first order, the predecessor is stopped once this task is prepared. The
             // scheduler decides the order, so an unassigned task waits too.
-            let has_predecessor = tasks[..index].iter().any(|earlier| is_active(pass, earlier));
+            let has_predecessor =
+                tasks[..index].iter().any(|earlier| is_live_and_reachable(pass, earlier));
             let is_assigned = task.state() >= TaskState::Assigned;
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;
@@ -225,6 +230,6 @@ fn last_stop_deadline(pass: &Pass<'_>, tasks: &[&Task]) -> Option<UnixTime> {
 }
 
 /// Returns whether the task is running or about to run on a reachable node.
-fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
+fn is_live_and_reachable(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run() && !task.is_terminal() && !is_node_lost(pass, task)
 }

@@ -2,6 +2,17 @@
 //!
 //! All state is in the store: the service's update status, its current and previous specs, and the
 //! task timestamps. A new leader therefore resumes an update where the previous leader stopped.
+//!
+//! The update of one slot has these steps:
+//!
+//! 1. A new task is created with the desired state `Ready`. Its node *prepares* it, for example by
+//!    pulling the image, while the old task keeps running.
+//! 2. With *start-first* order, the new task starts, and the old one is stopped once the new one
+//!    runs. With *stop-first* order, the old task is stopped, and then the new one starts. This
+//!    module stops old tasks, and `restart::start_prepared_tasks` starts new ones.
+//! 3. The slot counts toward the parallelism until the update delay has elapsed.
+//!
+//! A slot is *abandoned* if its new task has failed and the restart policy allows no retry.
 
 pub(super) mod canary;
 mod outcome;
@@ -22,7 +33,7 @@ use super::depends_on;
 use crate::allocate::has_obsolete_address;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::new_task::{create_with_state, retry_replacement};
+use crate::slot::new_task::{create_task, retry_replacement};
 use crate::slot::node_condition::NodeCondition;
 use crate::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
@@ -112,7 +123,9 @@ fn has_outdated_slots(pass: &Pass<'_>, service: &Service) -> bool {
         return false;
     }
 
-    let slots = slot_updates(pass, service, pass.view.version());
+    // No update has started, so no stored task counts as created by it.
+    let started_index = pass.view.version();
+    let slots = slot_updates(pass, service, started_index);
     slots.iter().any(|slot| slot.needs_update || !slot.old_tasks.is_empty())
 }
 
@@ -273,14 +286,16 @@ impl<'s> RollingUpdate<'s> {
         else {
             return SlotPhase::Idle;
         };
-        let is_replacement = slot.created_tasks.first().is_some_and(|t| t.id != first.id);
+        let replaces_skipped_task = slot.created_tasks.first().is_some_and(|t| t.id != first.id);
 
         let delay_starts_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_time(first),
             // After a node failure, the replacement may be unschedulable. It must not block other
             // slots.
-            _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
+            _ if replaces_skipped_task
+                && task_availability(pass, first) != SlotAvailability::Starting =>
+            {
                 return SlotPhase::Idle;
             }
             _ if NodeCondition::for_task(pass, first) != NodeCondition::Healthy => {
@@ -303,7 +318,7 @@ impl<'s> RollingUpdate<'s> {
         match slot.created_tasks.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry_replacement(pass, self.service, failed, TaskState::Ready, wakeup),
             None => {
-                create_with_state(pass, self.service, &slot.slot, TaskState::Ready);
+                create_task(pass, self.service, &slot.slot, TaskState::Ready);
             }
         }
     }

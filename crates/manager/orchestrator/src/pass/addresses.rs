@@ -13,7 +13,7 @@ use swarm_api::{Network, Node, Service, Task};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AddressIndex(BTreeMap<IdBuf<Network>, Arc<AddressRefs>>);
 
-/// Reference counts of one network's addresses.
+/// Reference counts of one network's addresses. IPv4 addresses are keyed by their integer value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct AddressRefs {
     /// Addresses of nodes, services and tasks that have not terminated.
@@ -24,8 +24,21 @@ pub(crate) struct AddressRefs {
     pub(crate) static_ipv6: HashMap<Ipv6Addr, u32>,
 }
 
-/// Network ID, address, and whether the address is in active use.
-type AddressUse<'a> = (&'a Id<Network>, &'a str, bool);
+/// An address that an object refers to.
+#[derive(PartialEq)]
+pub(crate) struct AddressUse<'a> {
+    network_id: &'a Id<Network>,
+    /// Empty if no address has been allocated.
+    address: &'a str,
+    /// Whether the owner is a terminated task, which keeps the address only as history.
+    is_released: bool,
+}
+
+impl<'a> AddressUse<'a> {
+    fn active(network_id: &'a Id<Network>, address: &'a str) -> Self {
+        Self { network_id, address, is_released: false }
+    }
+}
 
 /// An object that holds network addresses.
 pub(crate) trait AddressOwner {
@@ -36,7 +49,7 @@ impl AddressOwner for Task {
     /// Includes the service's virtual IPs, which remain reserved until the task stops even if the
     /// service is removed.
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
-        let live = !self.is_terminal();
+        let is_released = self.is_terminal();
         let attached = self.networks.iter().map(|a| (a.network_id(), &a.address));
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
         let configs = self.spec.iter().flat_map(|spec| &spec.networks);
@@ -45,7 +58,7 @@ impl AddressOwner for Task {
         let all = attached
             .chain(vips.map(|vip| (vip.network_id(), &vip.address)))
             .chain(ipv6.map(|config| (config.network_id(), &config.ipv6_address)));
-        all.map(move |(network, address)| (network, address.as_str(), live))
+        all.map(move |(network_id, address)| AddressUse { network_id, address, is_released })
     }
 }
 
@@ -53,7 +66,9 @@ impl AddressOwner for Node {
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let attached = self.attachments.iter().map(|a| (a.network_id(), &a.address));
         let containers = self.container_attachments.iter().map(|a| (a.network_id(), &a.address));
-        attached.chain(containers).map(|(network, address)| (network, address.as_str(), true))
+        attached
+            .chain(containers)
+            .map(|(network_id, address)| AddressUse::active(network_id, address))
     }
 }
 
@@ -65,7 +80,7 @@ impl AddressOwner for Service {
         let reserved = configs
             .flat_map(|c| [(c.network_id(), &c.ipv4_address), (c.network_id(), &c.ipv6_address)]);
         let all = vips.map(|vip| (vip.network_id(), &vip.address)).chain(reserved);
-        all.map(|(network, address)| (network, address.as_str(), true))
+        all.map(|(network_id, address)| AddressUse::active(network_id, address))
     }
 }
 
@@ -79,21 +94,29 @@ impl AddressIndex {
             return;
         }
 
-        for (owner, delta) in [(old, -1), (new, 1)] {
-            for (network, address, live) in owner.into_iter().flat_map(AddressOwner::addresses) {
-                let Ok(address) = address.parse::<IpAddr>() else { continue };
-                let refs = Arc::make_mut(self.0.entry(network.to_owned()).or_default());
-                match address {
-                    IpAddr::V4(ip) if live => adjust_count(&mut refs.in_use, ip.to_bits(), delta),
-                    IpAddr::V4(ip) => adjust_count(&mut refs.released, ip.to_bits(), delta),
-                    IpAddr::V6(ip) => adjust_count(&mut refs.static_ipv6, ip, delta),
-                }
+        for usage in old.into_iter().flat_map(AddressOwner::addresses) {
+            self.adjust(&usage, -1);
+        }
+        for usage in new.into_iter().flat_map(AddressOwner::addresses) {
+            self.adjust(&usage, 1);
+        }
+    }
 
-                if refs.in_use.is_empty() && refs.released.is_empty() && refs.static_ipv6.is_empty()
-                {
-                    self.0.remove(network);
-                }
+    /// Adds `delta` to the reference count of an address.
+    fn adjust(&mut self, usage: &AddressUse<'_>, delta: i32) {
+        let Ok(address) = usage.address.parse::<IpAddr>() else { return };
+
+        let refs = Arc::make_mut(self.0.entry(usage.network_id.to_owned()).or_default());
+        match address {
+            IpAddr::V4(ip) if usage.is_released => {
+                adjust_count(&mut refs.released, ip.to_bits(), delta)
             }
+            IpAddr::V4(ip) => adjust_count(&mut refs.in_use, ip.to_bits(), delta),
+            IpAddr::V6(ip) => adjust_count(&mut refs.static_ipv6, ip, delta),
+        }
+
+        if refs.in_use.is_empty() && refs.released.is_empty() && refs.static_ipv6.is_empty() {
+            self.0.remove(usage.network_id);
         }
     }
 

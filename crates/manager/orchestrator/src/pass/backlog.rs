@@ -48,6 +48,8 @@ impl Backlog {
         scope.all_volumes = true;
         scope.retry_waiting = true;
 
+        // The tasks of a node that has just failed or started to drain must not wait for their
+        // batch. Neither must global services, which may need a task on a new node.
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {
             scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id().to_owned()));
@@ -76,8 +78,9 @@ fn take_share<T>(queue: &mut Vec<T>, batches: usize) -> Vec<T> {
     queue.split_off(queue.len() - share)
 }
 
-/// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This
-/// prevents starvation when nodes change continuously.
+/// Returns `all` as a queue that is consumed from the back, starting with the `pending` entries.
+/// If nodes change continuously, the queue is rebuilt before it is empty, and its last entries
+/// would otherwise never be reached.
 fn requeue<T>(all: Vec<&Id<T>>, pending: &[IdBuf<T>]) -> Vec<IdBuf<T>> {
     let pending: BTreeSet<&Id<T>> = pending.iter().map(|id| &**id).collect();
     let (carried_over, remaining): (Vec<_>, Vec<_>) =

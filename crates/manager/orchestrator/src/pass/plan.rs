@@ -65,8 +65,9 @@ impl Plan {
             ..Plan::default()
         };
 
-        // Write services with a new spec version first. If the plan is truncated, a service must
-        // not be recorded as having restarted dependents that were not written.
+        // When a service restarts its dependents, they get a new spec version and it records the
+        // restart. If the commit fills up between these writes, the record must be the one that is
+        // missing, so services with a new spec version (key `false`) go first.
         plan.services.sort_by_key(|service| {
             let stored = view.get::<Service>(service.id());
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
@@ -227,7 +228,10 @@ fn group_by_operation(view: &View, volumes: BTreeMap<IdBuf<Volume>, Volume>) -> 
 
         // The stored version has the operation that this pass ends, the new version one it starts.
         let operation = stored.and_then(replacing_operation).or(replacing_operation(&volume));
-        let key = operation.map_or(id.into(), |operation| operation.id.clone());
+        let key = match operation {
+            Some(operation) => operation.id.clone(),
+            None => id.into(),
+        };
         groups.entry(key).or_default().push(volume);
     }
     groups.into_values().collect()

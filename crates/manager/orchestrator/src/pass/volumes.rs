@@ -25,19 +25,23 @@ pub(crate) struct VolumeIndex {
 
 impl VolumeIndex {
     pub(crate) fn replace_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        for (task, is_present) in [(old, false), (new, true)] {
-            let Some(task) = task.filter(|t| t.should_run() || !t.is_terminal()) else { continue };
-            for binding in &task.volumes {
-                set_entry(&mut self.tasks_by_volume, binding.volume_id(), task.id(), is_present);
-            }
+        for (volume_id, task_id) in indexed_bindings(old) {
+            remove_entry(&mut self.tasks_by_volume, volume_id, task_id);
+        }
+        for (volume_id, task_id) in indexed_bindings(new) {
+            insert_entry(&mut self.tasks_by_volume, volume_id, task_id);
         }
     }
 
     pub(crate) fn replace_node(&mut self, old: Option<&Node>, new: Option<&Node>) {
-        for (node, is_present) in [(old, false), (new, true)] {
-            let Some(node) = node else { continue };
-            for local in &node.volumes {
-                set_entry(&mut self.nodes_by_name, local.name.as_str(), node.id(), is_present);
+        if let Some(old) = old {
+            for local in &old.volumes {
+                remove_entry(&mut self.nodes_by_name, local.name.as_str(), old.id());
+            }
+        }
+        if let Some(new) = new {
+            for local in &new.volumes {
+                insert_entry(&mut self.nodes_by_name, local.name.as_str(), new.id());
             }
         }
     }
@@ -46,22 +50,40 @@ impl VolumeIndex {
         if let Some(old) = old {
             self.busy_volumes.remove(old.id());
         }
-        self.busy_volumes.extend(new.filter(|v| v.operation.is_some()).map(|v| v.id().to_owned()));
+        if let Some(new) = new
+            && new.operation.is_some()
+        {
+            self.busy_volumes.insert(new.id().to_owned());
+        }
     }
 }
 
-/// Adds `value` to the set of `key`, or removes it. Empty sets are not kept.
-fn set_entry<K, T>(map: &mut MultiMap<K::Owned, T>, key: &K, value: &Id<T>, is_present: bool)
+/// Returns the task's entries in [`VolumeIndex::tasks_by_volume`].
+fn indexed_bindings(task: Option<&Task>) -> Vec<(&Id<Volume>, &Id<Task>)> {
+    match task {
+        Some(task) if task.should_run() || !task.is_terminal() => {
+            task.volumes.iter().map(|binding| (binding.volume_id(), task.id())).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn insert_entry<K, T>(map: &mut MultiMap<K::Owned, T>, key: &K, value: &Id<T>)
+where
+    K: ToOwned<Owned: Ord> + ?Sized,
+{
+    map.entry(key.to_owned()).or_default().insert(value.to_owned());
+}
+
+/// Removes `value` from the set of `key`. Empty sets are not kept.
+fn remove_entry<K, T>(map: &mut MultiMap<K::Owned, T>, key: &K, value: &Id<T>)
 where
     K: ToOwned<Owned: Ord> + Ord + ?Sized,
 {
-    if is_present {
-        map.entry(key.to_owned()).or_default().insert(value.to_owned());
-    } else if let Some(values) = map.get_mut(key) {
-        values.remove(value);
-        if values.is_empty() {
-            map.remove(key);
-        }
+    let Some(values) = map.get_mut(key) else { return };
+    values.remove(value);
+    if values.is_empty() {
+        map.remove(key);
     }
 }
 
@@ -89,8 +111,10 @@ impl Pass<'_> {
     }
 
     pub(crate) fn volume_by_name(&self, name: &str) -> Option<&Volume> {
-        let stored = self.view.by_name::<Volume>(name).map(|volume| volume.id());
-        self.volume(stored.or_else(|| self.volumes.created_ids.get(name).map(|id| &**id))?)
+        match self.view.by_name::<Volume>(name) {
+            Some(stored) => self.volume(stored.id()),
+            None => self.volume(self.volumes.created_ids.get(name)?),
+        }
     }
 
     /// Returns the node with the current copy, unless there is no copy or the node was removed.
@@ -112,7 +136,7 @@ impl Pass<'_> {
 
     /// Adds `binding` to the task.
     pub(crate) fn bind_task(&mut self, task_id: &Id<Task>, binding: VolumeBinding) {
-        set_entry(&mut self.volumes.bound_tasks, binding.volume_id(), task_id, true);
+        insert_entry(&mut self.volumes.bound_tasks, binding.volume_id(), task_id);
         self.edit_task(task_id, |task| task.volumes.push(binding));
     }
 

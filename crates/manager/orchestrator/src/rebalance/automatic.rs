@@ -1,7 +1,7 @@
 //! Automatic rebalancing. If enabled, moves a few tasks at a time while no other moves are in
 //! progress.
 //!
-//! `reconcile` selects and moves the tasks. Runs on the leader.
+//! The parent module selects and moves the tasks. Runs on the leader.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::{plan_relocations, relocate};
 
 /// Interval between balance checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// Limits for each round. Moving few tasks at a time limits dropped connections, and differences
-/// below the slack are ignored to prevent oscillation.
+/// Limits for each round. Moving few tasks at a time limits dropped connections, and small
+/// differences between nodes are ignored to prevent oscillation.
 const LIMITS: RebalanceLimits = RebalanceLimits { max_moves: 2, min_task_difference: 4 };
 /// Minimum time since a node's last state change. A node that changed more recently may be
 /// flapping.

@@ -35,7 +35,8 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
 
     let mut batches: BTreeMap<usize, PendingTasks> = BTreeMap::new();
     for (priority, key, tasks) in groups {
-        // A group belongs to the batch of the lowest boundary at or above its priority.
+        // Each boundary starts a batch, from the highest priority down. The number of boundaries
+        // at or above a group's priority is therefore the position of its batch.
         let batch = boundaries.range(priority..).count();
         batches.entry(batch).or_default().insert(key, tasks);
     }

@@ -21,7 +21,7 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>
 
     let Some(service) = pass.service(group.service_id) else { return };
     let may_overlap = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
-    let running = pass.tasks_of_service(group.service_id).filter(|t| is_active(pass, t));
+    let running = pass.tasks_of_service(group.service_id).filter(|t| is_on_healthy_node(pass, t));
     let by_slot: BTreeMap<Slot, &Task> = running.map(|task| (Slot::for_task(task), task)).collect();
 
     for candidate in group.tasks.iter_mut().filter(|task| is_replacement(pass, task.task_id)) {
@@ -37,8 +37,8 @@ fn is_replacement(pass: &Pass<'_>, task_id: &Id<Task>) -> bool {
     pass.task(task_id).is_some_and(|task| task.desired_state() == TaskState::Ready)
 }
 
-/// Returns whether the task is active on a healthy node.
-fn is_active(pass: &Pass<'_>, task: &Task) -> bool {
+/// Returns whether the task should run and occupies a healthy node.
+fn is_on_healthy_node(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run()
         && task.occupies_node()
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
@@ -60,7 +60,7 @@ pub(crate) fn reclaim_address(
     let slot = Slot::for_task(task);
     let predecessor = pass
         .tasks_of_service(task.service_id())
-        .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_active(pass, t))
+        .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_on_healthy_node(pass, t))
         .find(|t| t.networks.iter().any(|n| pools.is_full(pass, n.network_id())))
         .map(|t| t.id().to_owned());
     let Some(predecessor) = predecessor else { return error.to_string() };

@@ -1,5 +1,9 @@
 //! Scheduling of tasks with managed volumes. They are placed one at a time, because each placement
 //! can create a volume or start a move that constrains the next.
+//!
+//! A *writer* is a task with a stateful claim, which creates the volume if it does not exist. A
+//! *reader* is only bound to volumes that exist. To *hold* a task is to leave it pending with a
+//! reason. The other terms are defined in [`crate::volume`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +17,16 @@ use swarm_spec::volume::claim::{self, Claim};
 use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
-use crate::slot::bound_copy::next_copy;
+use crate::slot::bound_copy::next_generation;
 use crate::volume::automatic_move::VolumeGroup;
 use crate::volume::binding::{bind, ensure_volume, managed_claims};
 use crate::volume::site::{
     Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
 };
 use crate::volume::unmanaged;
+
+/// Leaves the choice of the node to the scheduler.
+const ANY_NODE: Option<&Id<Node>> = None;
 
 /// State shared by the placements of one pass.
 pub(super) struct StatefulScheduler<'s> {
@@ -79,7 +86,8 @@ impl StatefulScheduler<'_> {
         let mut preemptions = Vec::new();
         let mut handled = BTreeSet::new();
         for (service, task) in &queue {
-            if self.place(pass, service, task, &mut preemptions) {
+            let is_handled = self.place(pass, service, task, &mut preemptions);
+            if is_handled {
                 handled.insert(task.id());
             }
         }
@@ -143,7 +151,13 @@ impl StatefulScheduler<'_> {
             volumes.start_move(pass, &node_id, &reason);
         }
         for claim in &claims {
-            bind_claim(pass, task, claim, &node_id, is_restart);
+            ensure_volume(pass, claim, &node_id);
+            let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { continue };
+
+            // During a move or restore, a task is bound to the copy that is being created, unless
+            // it restarts on the current copy in the meantime.
+            let generation = if is_restart { volume.generation } else { next_generation(&volume) };
+            bind(pass, task, volume, generation);
         }
         true
     }
@@ -162,7 +176,7 @@ impl StatefulScheduler<'_> {
         let node_id = pending_restart_node(pass, task, &volumes?)?;
 
         let group = task_group(service, &[task], self.drivers)?;
-        match self.schedule_on(pass, &group, Some(&node_id))? {
+        match self.schedule_on(pass, &group, &node_id)? {
             Outcome::Unschedulable(_) => None,
             outcome => Some(Placement::without_move(outcome)),
         }
@@ -187,9 +201,9 @@ impl StatefulScheduler<'_> {
         }
 
         let outcome = match find_site(pass, group.spec, &volumes) {
-            Site::Anywhere => self.schedule_on(pass, &group, None)?,
+            Site::Anywhere => self.schedule_task(pass, &group, ANY_NODE)?,
             Site::Node(node_id) => {
-                with_location(pass, &volumes, self.schedule_on(pass, &group, Some(&node_id))?)
+                with_location(pass, &volumes, self.schedule_on(pass, &group, &node_id)?)
             }
             Site::Unavailable(reason) => Outcome::Unschedulable(reason),
             Site::AnotherNode(cause) => {
@@ -223,12 +237,22 @@ impl StatefulScheduler<'_> {
             return Some(Placement::without_move(Outcome::Unschedulable(reason)));
         };
 
-        let outcome = self.schedule_on(pass, group, Some(&node_id))?;
+        let outcome = self.schedule_on(pass, group, &node_id)?;
         Some(Placement { outcome, required_move: Some(RequiredMove { volumes: connected, cause }) })
     }
 
-    /// Schedules the group's only task on the node, or on any node if there is none.
+    /// Schedules the group's only task on the node.
     fn schedule_on(
+        &mut self,
+        pass: &Pass<'_>,
+        group: &TaskGroup<'_>,
+        node_id: &Id<Node>,
+    ) -> Option<Outcome> {
+        self.schedule_task(pass, group, Some(node_id))
+    }
+
+    /// Schedules the group's only task on `node_id`, which can be [`ANY_NODE`].
+    fn schedule_task(
         &mut self,
         pass: &Pass<'_>,
         group: &TaskGroup<'_>,
@@ -253,7 +277,7 @@ impl StatefulScheduler<'_> {
         active.spec.get_or_insert_default().set_availability(NodeAvailability::Active);
 
         self.cluster.put_node(active);
-        let outcome = self.schedule_on(pass, group, Some(node_id));
+        let outcome = self.schedule_on(pass, group, node_id);
         self.cluster.put_node(stored.clone());
         outcome
     }
@@ -272,19 +296,4 @@ fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outc
         message += &format!("; wait for the node, or run 'swarmctl volume move {name} NODE'");
     }
     Outcome::Unschedulable(message)
-}
-
-/// Binds an assigned task to the copy that new tasks use, which during a move or restore is the
-/// one being created. A task that restarts in the meantime is bound to the current copy instead.
-fn bind_claim(
-    pass: &mut Pass<'_>,
-    task: &Task,
-    claim: &Claim<'_>,
-    node_id: &Id<Node>,
-    is_restart: bool,
-) {
-    ensure_volume(pass, claim, node_id);
-    let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
-    let generation = if is_restart { volume.generation } else { next_copy(&volume).1 };
-    bind(pass, task, volume, generation);
 }

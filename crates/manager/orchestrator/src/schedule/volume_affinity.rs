@@ -91,11 +91,12 @@ fn find_affinities<'d>(
     group: &TaskGroup<'d>,
 ) -> BTreeMap<&'d Id<Task>, Affinity<'d>> {
     let has_volumes = has_writable_volumes(group.spec);
-    let woken = pass.service(group.service_id).filter(|service| service.is_wakeable());
-    if !has_volumes && woken.is_none() {
+    let wakeable = pass.service(group.service_id).filter(|service| service.is_wakeable());
+    if !has_volumes && wakeable.is_none() {
         return BTreeMap::new();
     }
 
+    // Find the task that last had each slot's volumes. Global tasks (slot 0) cannot change nodes.
     let mut latest_by_slot: BTreeMap<Slot, &Task> = BTreeMap::new();
     let prepared = pass.tasks_of_service(group.service_id).filter(|t| was_prepared(t));
     for task in prepared.filter(|t| t.slot != 0) {
@@ -127,7 +128,7 @@ fn find_affinities<'d>(
         // The tasks that ran before the service went to sleep are deleted or being removed.
         let is_first = previous.is_none_or(|task| task.desired_state() == TaskState::Remove);
         if is_first
-            && let Some(service) = woken
+            && let Some(service) = wakeable
             && let Some(node_id) = service.node_before_sleep(task.slot)
         {
             let affinity = Affinity { node_id, frees_resources_soon: false, predecessor };

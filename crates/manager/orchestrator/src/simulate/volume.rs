@@ -23,12 +23,15 @@ pub(crate) fn report_operations(tx: &mut Transaction) -> Result<bool, StoreError
 }
 
 fn next_stage(view: &View, operation: &VolumeOperation) -> Option<VolumeStage> {
-    view.get::<Node>(operation.node_id()).filter(|node| !node.is_down())?;
+    let node = view.get::<Node>(operation.node_id())?;
+    if node.is_down() {
+        return None;
+    }
 
     let must_wait =
         operation.kind().creates_generation() && operation.phase() == VolumePhase::Preparing;
     let stage = if must_wait { VolumeStage::AwaitingStop } else { VolumeStage::Finished };
-    (stage > operation.stage()).then_some(stage)
+    if stage > operation.stage() { Some(stage) } else { None }
 }
 
 /// Returns whether the task should run but cannot be prepared until a move or restore is committed.

@@ -1,4 +1,4 @@
-//! The copies of managed volumes that a task uses.
+//! The copies of managed volumes that a task uses. The terms are defined in [`crate::volume`].
 
 use swarm_api::id::Id;
 use swarm_api::{Node, Service, Task, Volume, VolumeOperation};
@@ -11,12 +11,20 @@ pub(crate) fn replacing_operation(volume: &Volume) -> Option<&VolumeOperation> {
     volume.operation.as_ref().filter(|operation| operation.kind().creates_generation())
 }
 
-/// Returns the node and generation of the copy that new tasks use. The node is `None` if there is
-/// no copy.
-pub(crate) fn next_copy(volume: &Volume) -> (Option<&Id<Node>>, u64) {
+/// Returns the node of the copy that new tasks use: the staged copy if there is one, otherwise the
+/// current copy. Returns `None` if there is neither.
+pub(crate) fn next_node(volume: &Volume) -> Option<&Id<Node>> {
     match replacing_operation(volume) {
-        Some(operation) => (Some(operation.node_id()), operation.generation),
-        None => (volume.node_id(), volume.generation),
+        Some(operation) => Some(operation.node_id()),
+        None => volume.node_id(),
+    }
+}
+
+/// Returns the generation of the copy on the [`next_node`].
+pub(crate) fn next_generation(volume: &Volume) -> u64 {
+    match replacing_operation(volume) {
+        Some(operation) => operation.generation,
+        None => volume.generation,
     }
 }
 

@@ -15,26 +15,22 @@ use super::{Slot, status_time, target_state};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
-/// Creates a task in `slot`. If `must_wait` is set, its desired state is `Ready`, so that it waits
-/// for the slot's previous task.
-pub(crate) fn create_task(pass: &mut Pass<'_>, service: &Service, slot: &Slot, must_wait: bool) {
-    let desired = if must_wait { TaskState::Ready } else { target_state(service) };
-    create_with_state(pass, service, slot, desired);
-}
-
-/// Pairs `slot` with whether a new task must wait because a stopping task may still be running.
-pub(crate) fn with_must_wait(
+/// Returns the desired state for a new task in `slot`. If an earlier task of the slot is stopping
+/// and may still be running, it is `Ready`, which makes the new task wait.
+pub(crate) fn initial_state(
     pass: &Pass<'_>,
+    service: &Service,
     by_slot: &BTreeMap<Slot, Vec<&Task>>,
-    slot: Slot,
-) -> (Slot, bool) {
-    let tasks = by_slot.get(&slot).map_or(&[][..], Vec::as_slice);
+    slot: &Slot,
+) -> TaskState {
+    let tasks = by_slot.get(slot).map_or(&[][..], Vec::as_slice);
     let must_wait = tasks.iter().any(|task| !task.should_run() && may_be_running(pass, task));
-    (slot, must_wait)
+    if must_wait { TaskState::Ready } else { target_state(service) }
 }
 
-/// Creates a task in `slot` with the given desired state and returns its ID.
-pub(crate) fn create_with_state(
+/// Creates a task in `slot` with the given desired state. Returns its ID, or `None` if the service
+/// has no task template.
+pub(crate) fn create_task(
     pass: &mut Pass<'_>,
     service: &Service,
     slot: &Slot,
@@ -95,7 +91,8 @@ pub(crate) fn retry_replacement(
     if retry_at > pass.now {
         wakeup.request_at(retry_at);
     } else {
-        replace_task(pass, service, failed, desired, None);
+        let start_after = None;
+        replace_task(pass, service, failed, desired, start_after);
     }
 }
 
@@ -126,7 +123,7 @@ pub(crate) fn replace_task(
 ) {
     let up_to_date = matches_spec(pass, service, old);
     let counts = RestartCounts::for_replacement(pass, old);
-    let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
+    let Some(id) = create_task(pass, service, &Slot::for_task(old), desired) else { return };
 
     pass.edit_task(&id, |task| {
         task.start_after = start_after.map(Into::into);

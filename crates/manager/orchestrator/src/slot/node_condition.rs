@@ -44,6 +44,8 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
         return None;
     }
 
+    // The node cannot have renewed the lease after it was marked as down or the task was orphaned.
+    // A removed node has no such time, so the present is assumed until the task is orphaned.
     let last_contact = match pass.node_of(task) {
         _ if task.state() == TaskState::Orphaned => status_time(task),
         _ if !task.occupies_node() => return None,
@@ -62,6 +64,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
 pub(crate) fn stop_deadline(pass: &Pass<'_>, old: &Task) -> UnixTime {
     match lease_expiry(pass, old) {
         Some(end) => end,
+        // A singleton on a reachable node must never overlap, so only its report ends the wait.
         None if lease::is_singleton(old) => UnixTime::MAX,
         None => pass.changed_at(old) + stop_timeout(old),
     }

@@ -39,6 +39,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
 
+    // A limit of 0 means unlimited. Tasks that were stopped from outside use up no attempts.
     if policy.max_attempts == 0 || !self_terminated(task) {
         return true;
     }
@@ -145,6 +146,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> Duration {
     let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
     let doublings =
         failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
+    // `delay` takes the number of the attempt, and doubles from the second one.
     let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
     if doubled == base {
         return base;

@@ -70,7 +70,8 @@ impl AvailabilityGuard {
             return true;
         }
 
-        if self.serving_count < 2 && self.starting_count > 0 && !self.replace_all {
+        let is_last_serving = self.serving_count <= 1;
+        if is_last_serving && self.starting_count > 0 && !self.replace_all {
             return false;
         }
 

@@ -15,6 +15,17 @@ pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> b
             || task.spec.as_ref().is_some_and(|old| same_spec(pass, old, current, task)))
 }
 
+/// Returns the spec whose placement applies to the task: that of its service if the task is up to
+/// date, and otherwise its own. An up-to-date task can differ from the service in its constraints.
+pub(crate) fn effective_spec<'p>(pass: &'p Pass<'_>, task: &'p Task) -> Option<&'p TaskSpec> {
+    match pass.service(task.service_id()) {
+        Some(service) if matches_spec(pass, service, task) => {
+            service.task_spec().or(task.spec.as_deref())
+        }
+        _ => task.spec.as_deref(),
+    }
+}
+
 /// Returns the part of `spec` in which a change replaces the tasks.
 ///
 /// The patterns have no `..`, so that a new field must be classified. `field: _` means that running
@@ -37,6 +48,7 @@ fn task_template(spec: &ServiceSpec) -> Option<&TaskSpec> {
         routes: _,
     } = spec;
 
+    // This pattern does nothing except force new endpoint fields to be classified as well.
     // `endpoint_matches` compares the ports and the need for the ingress network.
     if let Some(EndpointSpec { mode: _, ports: _, lb_policy: _, idle_timeout: _ }) = endpoint {}
     task.as_ref()

@@ -11,7 +11,7 @@ use super::binding::{bind, ensure_volume, managed_claims};
 use super::unmanaged::data_node;
 use super::{hostname, replace};
 use crate::pass::Pass;
-use crate::slot::bound_copy::{is_live, next_copy};
+use crate::slot::bound_copy::{is_live, next_node};
 use crate::slot::was_prepared;
 
 /// Binds the service's assigned tasks that have become stateful, for example by scaling down. A
@@ -63,6 +63,7 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
     ensure_volume(pass, claim, &node_id);
 
     let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
+    // Abandoning a volume starts a new, empty generation. Only a volume's first generation is 1.
     if volume.condition() == VolumeCondition::New && volume.generation > 1 {
         // The node replaces the data that the task has mounted with an empty copy.
         replace::restart(pass, task, &format!("volume {} was abandoned", claim.name));
@@ -70,7 +71,7 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
         let generation = volume.generation;
         bind(pass, task, volume, generation);
     } else {
-        let host = next_copy(&volume).0.map_or("", |node_id| hostname(pass, node_id));
+        let host = next_node(&volume).map_or("", |node_id| hostname(pass, node_id));
         let reason = format!("volume {} is on node {host}", claim.name);
         replace::restart(pass, task, &reason);
     }
@@ -92,10 +93,13 @@ pub(crate) fn keep_order(
     }
 
     let mut volumes = claims.iter().filter_map(|claim| pass.volume_by_name(&claim.name));
-    u64::from(volumes.any(|volume| volume.node_id() != node_id))
+    let has_remote_volume = volumes.any(|volume| volume.node_id() != node_id);
+    if has_remote_volume { 1 } else { 0 }
 }
 
 /// Returns whether the name of the claim's volume depends on the slot number.
 fn is_per_slot(service: &Service, claim: &Claim<'_>) -> bool {
-    claim::volume_name(service, claim.mount, 0).as_ref() != Some(&claim.name)
+    // Slots are numbered from 1, so slot 0 yields a different name exactly if the number is used.
+    let name_for_slot_zero = claim::volume_name(service, claim.mount, 0);
+    name_for_slot_zero.as_ref() != Some(&claim.name)
 }

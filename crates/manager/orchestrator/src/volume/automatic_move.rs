@@ -15,7 +15,7 @@ use super::site::{move_cause, waiting_message};
 use super::{hostname, unavailable_reason};
 use crate::pass::Pass;
 use crate::slot::bound_copy::{bound_volumes, is_live, uses_staged_copy};
-use crate::slot::up_to_date::matches_spec;
+use crate::slot::up_to_date::effective_spec;
 
 /// Volumes that must stay on one node because tasks share them.
 pub(crate) struct VolumeGroup(Vec<Volume>);
@@ -27,10 +27,13 @@ impl VolumeGroup {
         let mut found: BTreeMap<&Id<Volume>, &Volume> = BTreeMap::new();
         let mut queue = volumes.to_vec();
         while let Some(volume) = queue.pop() {
-            if volume.node_id().is_some() && found.insert(volume.id(), volume).is_none() {
-                let tasks = pass.tasks_of_volume(volume.id()).filter(|task| is_live(task));
-                queue.extend(tasks.flat_map(|task| bound_volumes(pass, task)));
+            if volume.node_id().is_none() || found.contains_key(volume.id()) {
+                continue;
             }
+
+            found.insert(volume.id(), volume);
+            let tasks = pass.tasks_of_volume(volume.id()).filter(|task| is_live(task));
+            queue.extend(tasks.flat_map(|task| bound_volumes(pass, task)));
         }
         VolumeGroup(found.into_values().cloned().collect())
     }
@@ -48,12 +51,14 @@ impl VolumeGroup {
         service: &Service,
         fits: &[NodeFit],
     ) -> Option<IdBuf<Node>> {
+        // A service that is scaled to zero has no say, unless a request can wake it.
         let others = self.0.iter().flat_map(|volume| sharing_services(pass, volume));
         let others = others.filter(|other| {
             other.id != service.id && (other.replicas() != Some(0) || other.is_sleeping())
         });
         let specs: Vec<&TaskSpec> = others.filter_map(Service::task_spec).collect();
 
+        // Rank 0 marks a node on which the task cannot run.
         let eligible = fits.iter().filter(|fit| fit.rank > 0);
         let nodes = eligible.filter_map(|fit| pass.node(&fit.node_id));
         let suitable = nodes.filter(|node| specs.iter().all(|spec| matches_placement(node, spec)));
@@ -168,8 +173,7 @@ pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
 fn needs_move(pass: &Pass<'_>, task: &Task) -> bool {
     // The task is not replaced if the user relaxes the service's constraints during the move, so
     // its own spec may still exclude a node that the service now allows.
-    let service = pass.service(task.service_id()).filter(|s| matches_spec(pass, s, task));
-    let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
+    let spec = effective_spec(pass, task);
 
     let bound: Vec<&Volume> = bound_volumes(pass, task).collect();
     spec.is_some_and(|spec| move_cause(pass, spec, &bound).is_some())

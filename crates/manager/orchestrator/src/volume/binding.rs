@@ -27,8 +27,8 @@ pub(crate) fn managed_claims<'s>(
         None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
     });
 
-    // A volume can be mounted more than once. Keep a writable mount.
-    claims.sort_by(|a, b| (&a.name, a.mount.read_only).cmp(&(&b.name, b.mount.read_only)));
+    // A volume can be mounted more than once. Sort a writable mount first, so that it is kept.
+    claims.sort_by_key(|claim| (claim.name.clone(), claim.mount.read_only));
     claims.dedup_by(|a, b| a.name == b.name);
     claims
 }

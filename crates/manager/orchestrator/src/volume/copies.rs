@@ -1,5 +1,5 @@
 //! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of
-//! outdated copies.
+//! outdated copies. The terms are defined in [`crate::volume`].
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
@@ -72,8 +72,9 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
     };
 
     if pass.owner_of(volume).is_some() {
-        // The node may have retired the missing copy after the snapshot, and deletes it only if it
-        // is listed.
+        // If the cluster was recovered from a snapshot, the copy may be missing because its node
+        // retired it after that snapshot. The node deletes a retired copy only if the volume lists
+        // it as retained.
         volume.retire_current_copy(pass.now);
     }
 
@@ -125,7 +126,10 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
     }
 
     for copy in &mut volume.retained {
-        copy.expired |= copy.node_id == volume.node_id && copy.generation >= oldest;
+        let is_ancestor = copy.node_id == volume.node_id && copy.generation >= oldest;
+        if is_ancestor {
+            copy.expired = true;
+        }
     }
 }
 

@@ -6,6 +6,10 @@
 //! 3. When the node has finished a move or restore, the new copy is committed as the current one.
 //!
 //! A verification, or a backup whose node does not ask for a stop, ends in the first phase.
+//!
+//! The managers set the *phase*. The node reports its *stage*: `Working`, then `AwaitingStop` when
+//! it needs the tasks to stop, and finally `Finished` or `Failed`. Each pass derives the next
+//! [`Step`] from both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +41,9 @@ const ASSIGN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Next step of an operation.
 enum Step {
+    /// Stay in the current phase.
     Continue,
+    /// Enter the finalizing phase.
     Finalize,
     Succeed,
     Fail(Failure),
@@ -116,8 +122,10 @@ impl Operation {
         for volume in &self.volumes {
             let mut volume = volume.clone();
             match &step {
-                Step::Continue if !self.is_finalizing() => {}
-                Step::Continue | Step::Finalize => finalize(pass, &mut volume),
+                // In the finalizing phase, every pass stops the tasks that use the current copy.
+                Step::Continue if self.is_finalizing() => finalize(pass, &mut volume),
+                Step::Continue => {}
+                Step::Finalize => finalize(pass, &mut volume),
                 Step::Succeed => succeed(pass, &mut volume),
                 Step::Fail(failure) => fail(&mut volume, &failure.to_string(), pass.now),
                 Step::Cancel(reason) => {
@@ -169,11 +177,11 @@ impl Operation {
         }
 
         if is_finished && self.is_finalizing() {
-            // The source of a move has fenced the volume before the final copy. Nothing fences the
-            // current copy during a restore, so its commit waits until the tasks have stopped.
+            // The source of a move blocks writes to the volume before the final copy. Nothing does
+            // so during a restore, so its commit waits until the tasks have stopped.
             let can_commit =
                 kind == Kind::Move || self.volumes.iter().all(|volume| is_unused(pass, volume));
-            return can_commit.then_some(Step::Succeed);
+            return if can_commit { Some(Step::Succeed) } else { None };
         }
 
         if kind == Kind::Move { self.move_failure(pass).map(Step::Fail) } else { None }
@@ -190,10 +198,10 @@ impl Operation {
         let node = pass.node(self.state.node_id())?;
         let exists =
             node.volumes.iter().any(|local| local.name == name && local.volume_id().is_none());
-        exists.then(|| Failure::NameConflict {
-            volume: name.to_owned(),
-            host: node.hostname().to_owned(),
-        })
+        if !exists {
+            return None;
+        }
+        Some(Failure::NameConflict { volume: name.to_owned(), host: node.hostname().to_owned() })
     }
 
     /// Returns the reason that an unfinished move cannot continue.
@@ -261,9 +269,9 @@ impl Operation {
     /// Creates the tasks for the new copy, and decides whether the tasks on the current copy can be
     /// stopped.
     fn prepare(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) -> Step {
-        let is_waiting = self.has_reached(VolumeStage::AwaitingStop);
+        let awaits_stop = self.has_reached(VolumeStage::AwaitingStop);
         match self.state.kind() {
-            Kind::Backup if is_waiting => return Step::Finalize,
+            Kind::Backup if awaits_stop => return Step::Finalize,
             Kind::Backup | Kind::Verify => return Step::Continue,
             Kind::Move
                 if self.state.automatic && !automatic_move::is_needed(pass, &self.volumes) =>
@@ -281,7 +289,7 @@ impl Operation {
             replace::create_successors(pass, volume);
         }
         match self.are_successors_prepared(pass, wakeup) {
-            Ok(true) if is_waiting => Step::Finalize,
+            Ok(true) if awaits_stop => Step::Finalize,
             Ok(_) => Step::Continue,
             Err(failure) => Step::Fail(failure),
         }
@@ -316,8 +324,12 @@ impl Operation {
         successor: &Task,
         wakeup: &mut WakeupTime,
     ) -> Result<bool, Failure> {
-        if successor.state() != TaskState::Pending || self.state.kind() == Kind::Restore {
-            return Ok(successor.state() != TaskState::New);
+        match successor.state() {
+            // The scheduler has not seen the task yet.
+            TaskState::New => return Ok(false),
+            // The scheduler could not place it. A restore proceeds anyway.
+            TaskState::Pending if self.state.kind() != Kind::Restore => {}
+            _ => return Ok(true),
         }
 
         let started_at = self.state.started_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
@@ -413,7 +425,8 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
         }
     }
 
-    volume.end_operation(VolumePhase::Succeeded, "", pass.now);
+    let no_error = "";
+    volume.end_operation(VolumePhase::Succeeded, no_error, pass.now);
 }
 
 fn fail(volume: &mut Volume, error: &str, now: UnixTime) {

@@ -42,7 +42,8 @@ fn oldest_first<'t>(pass: &Pass<'_>, tasks: impl Iterator<Item = &'t Task>) -> V
 
 /// Shuts down the task, and replaces it unless its slot has another live task.
 pub(super) fn restart(pass: &mut Pass<'_>, task: &Task, reason: &str) {
-    restart_from(pass, task, task, reason);
+    let template = task;
+    restart_from(pass, task, template, reason);
 }
 
 /// Like [`restart`], but the replacement has the spec of `template`.
@@ -103,7 +104,9 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
     let mut removed_ids: Vec<IdBuf<Task>> = Vec::new();
 
     for task in pass.tasks_of_volume(volume.id()) {
-        if !(task.should_run() && exited_unexpectedly(task) && uses_current_copy(task, volume)) {
+        let has_exited =
+            task.should_run() && exited_unexpectedly(task) && uses_current_copy(task, volume);
+        if !has_exited {
             continue;
         }
 
@@ -176,5 +179,5 @@ fn interrupted_task<'d>(pass: &'d Pass<'_>, successor: &'d Task) -> Option<&'d T
     let latest = on_current_copies.max_by_key(|task| pass.creation_order(task))?;
 
     let was_stopped = !latest.eviction_reason.is_empty();
-    was_stopped.then_some(latest)
+    if was_stopped { Some(latest) } else { None }
 }

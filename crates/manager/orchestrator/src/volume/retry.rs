@@ -48,5 +48,5 @@ pub(super) fn resume_deadline(volume: &Volume, now: UnixTime) -> Option<UnixTime
 fn period_end(operation: &VolumeOperation, period: Duration, now: UnixTime) -> Option<UnixTime> {
     let ended_at = UnixTime::from(operation.phase_changed_at.as_ref()?);
     let is_recent = now - period < ended_at && ended_at < now + period;
-    is_recent.then(|| ended_at + period)
+    if is_recent { Some(ended_at + period) } else { None }
 }

@@ -1,4 +1,11 @@
 //! The node on which a task's volumes require it to run.
+//!
+//! [`find_site`] gives the general answer. Two exceptions keep a slot running on the current copy:
+//!
+//! - [`restart_node`]: a task exits *during* a move or restore, and its replacement does not wait
+//!   for the data to be copied.
+//! - [`resume_node`]: an operation that stopped a task has just *ended*, and the replacement may
+//!   run on the owner although that node is paused or draining.
 
 use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
@@ -12,7 +19,7 @@ use swarm_scheduler::matches_placement;
 use super::retry::resume_deadline;
 use super::{hostname, unavailable_reason};
 use crate::pass::Pass;
-use crate::slot::bound_copy::{is_live, mounted_names, next_copy, replacing_operation};
+use crate::slot::bound_copy::{is_live, mounted_names, next_node, replacing_operation};
 use crate::slot::siblings;
 
 /// Placement requirement of a task's volumes.
@@ -35,7 +42,7 @@ pub(crate) fn find_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) -
         return Site::Unavailable(reason);
     }
 
-    let mut nodes = volumes.iter().filter_map(|volume| next_copy(volume).0);
+    let mut nodes = volumes.iter().filter_map(|volume| next_node(volume));
     let Some(node_id) = nodes.next() else { return Site::Anywhere };
     let is_one_node = nodes.all(|other| other == node_id);
 
@@ -84,7 +91,8 @@ pub(super) fn waiting_message(volume: &Volume, operation: &VolumeOperation) -> S
     format!("waiting for the {} of volume {}", operation.kind().noun(), volume.name())
 }
 
-/// Returns a pending message if the task could be assigned to a copy that an operation has fenced.
+/// Returns a pending message if the task could be assigned to a copy that is fenced, which means
+/// that an operation is finalizing and needs it to stay unused.
 pub(crate) fn fence_reason(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
     for name in mounted_names(service, task) {
         let Some(volume) = pass.volume_by_name(&name) else { continue };
@@ -122,7 +130,7 @@ pub(crate) fn resume_node(
     let has_operation_just_ended = volumes.iter().all(|v| replacing_operation(v).is_none())
         && volumes.iter().any(|volume| resume_deadline(volume, pass.now).is_some());
     let should_resume = has_operation_just_ended && !siblings(pass, task).any(is_live);
-    should_resume.then(|| owner.id().to_owned())
+    if should_resume { Some(owner.id().to_owned()) } else { None }
 }
 
 /// Returns the node on which the task can run with the current copies of `volumes` while a move or
@@ -142,7 +150,7 @@ pub(super) fn restart_node(
     }
 
     let owner = common_owner(pass, task, volumes)?;
-    owner.is_available().then(|| owner.id().to_owned())
+    if owner.is_available() { Some(owner.id().to_owned()) } else { None }
 }
 
 /// Returns the node with the current copies of all `volumes`, if they are available and the
@@ -153,7 +161,7 @@ fn common_owner<'d>(pass: &'d Pass<'_>, task: &Task, volumes: &[&Volume]) -> Opt
         volume.node_id == owner.id && unavailable_reason(pass.view, volume).is_none()
     });
     let is_allowed = task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec));
-    (has_all_copies && is_allowed).then_some(owner)
+    if has_all_copies && is_allowed { Some(owner) } else { None }
 }
 
 /// Returns the [`restart_node`] of a pending task that the restart policy created. Other tasks wait
@@ -166,12 +174,12 @@ pub(crate) fn pending_restart_node(
     let node_id = restart_node(pass, task, volumes)?;
     let is_restart = task.start_after.is_some()
         && !siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
-    is_restart.then_some(node_id)
+    if is_restart { Some(node_id) } else { None }
 }
 
 /// Describes where the task's volumes are, such as `volume db is on node w1`.
 pub(crate) fn describe(pass: &Pass<'_>, volumes: &[&Volume]) -> String {
-    let Some((volume, node_id)) = volumes.iter().find_map(|v| Some((v, next_copy(v).0?))) else {
+    let Some((volume, node_id)) = volumes.iter().find_map(|v| Some((v, next_node(v)?))) else {
         return "the task's volumes have no node".to_owned();
     };
 

@@ -10,10 +10,11 @@ use crate::pass::Pass;
 use crate::slot::bound_copy::mounted_names;
 use crate::slot::was_prepared;
 
-/// Returns whether a volume can be created for `name`, which requires that nodes store its data.
+/// Returns whether a managed volume can be created for `name`. It cannot if a node reports an
+/// external volume of that name, because nodes do not store the data of such a volume.
 pub(crate) fn can_manage(pass: &Pass<'_>, spec: &TaskSpec, name: &str) -> bool {
-    // A node on which the task cannot run must not be able to disable the volume's protection and
-    // backups.
+    // Only nodes on which the task can run count. Otherwise any worker could report an external
+    // volume, and thereby disable the volume's protection and backups.
     let mut copies = pass.local_volumes(name).into_iter();
     !copies.any(|(node, local)| local.external && matches_placement(node, spec))
 }

@@ -1,9 +1,18 @@
 //! Canary releases: runs tasks of the new version in addition to the stable ones, and applies the
 //! verdict of each step.
 //!
-//! Canary tasks have slots of their own, so restarts and drains treat both versions independently.
-//! The promotion moves them to the regular slots, where they are the first replacements of an
-//! ordinary rolling update. The canary analysis supplies the verdicts.
+//! A release exists while `Service.canary` is set. It has a list of *steps*, each of which sends a
+//! percentage of the requests to the new version. The canary analysis stores a *verdict* for the
+//! current step, and the next pass applies it:
+//!
+//! - `Pass` starts the next step. After the last step, the version is *promoted*.
+//! - `Fail` rolls the service back. Too many crashed canary tasks count as this verdict.
+//! - `InsufficientTraffic` pauses the update or rolls it back, as configured.
+//!
+//! The user can also promote the version early. A promotion clears `Service.canary` and moves the
+//! canary tasks to the regular slots, where they are the first replacements of an ordinary rolling
+//! update. Until then they have separate slots, so restarts and drains treat both versions
+//! independently.
 
 mod tasks;
 
@@ -27,8 +36,8 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: Service) -> Service {
         service = latest(pass, service);
     }
 
-    // This depends only on the stored state, because a large plan may commit the service without
-    // all of its tasks.
+    // A plan that exceeds one commit may write the promoted service but not all of its tasks. The
+    // next pass must finish the work, so this runs even if there is no release.
     tasks::release_obsolete(pass, &service);
     if let (Some(state), Some(config)) = (&service.canary, service.canary_config()) {
         super::adopt_matching_tasks(pass, &service);
@@ -46,37 +55,42 @@ fn latest(pass: &Pass<'_>, service: Service) -> Service {
 /// Returns the service from which regular tasks are created during a canary release, or `None` if
 /// there is no release.
 pub(crate) fn stable_service(service: &Service) -> Option<Service> {
-    service.canary.as_ref()?;
-    let task = service.previous_spec.as_ref()?.task.clone();
+    let (Some(_), Some(previous)) = (&service.canary, &service.previous_spec) else { return None };
+
+    let task = previous.task.clone();
     let spec = Some(ServiceSpec { task, ..service.spec.clone()? });
     Some(Service { spec, spec_version: service.previous_spec_version, ..service.clone() })
 }
 
 /// Moves the release to its next step, or ends it with a promotion, a pause or a rollback.
 fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
+    // The state is taken out of the service. Every path that continues the release puts it back.
     let Some(mut state) = service.canary.take() else { return };
+
+    // If the service was updated again during the release, the newest version starts over.
     if state.spec_version != service.spec_version {
         state = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
     }
 
     let is_new = state.step == 0 && state.step_started_at.is_none();
     if state.promote || (is_new && !tasks::has_stable_version(pass, &service)) {
-        return end_steps(pass, service);
+        return promote(pass, service);
     }
     let Some(config) = service.canary_config().cloned() else {
-        return end_steps(pass, service);
+        return promote(pass, service);
     };
 
     // Crashing tasks fail the step without waiting for the analysis.
-    let crash = tasks::excessive_failure(pass, &service);
-    let verdict = if crash.is_some() { Some(CanaryVerdict::Fail) } else { stored_verdict(&state) };
-    let number = state.step as usize + 1;
-    let count = config.steps.len();
-    let reason =
-        format!("in canary step {number}/{count}: {}", crash.as_ref().unwrap_or(&state.reason));
+    let (verdict, cause) = match tasks::excessive_failure(pass, &service) {
+        Some(crash) => (Some(CanaryVerdict::Fail), crash),
+        None => (stored_verdict(&state), state.reason.clone()),
+    };
+    let step_number = state.step as usize + 1;
+    let step_count = config.steps.len();
+    let reason = format!("in canary step {step_number}/{step_count}: {cause}");
 
     match verdict {
-        Some(CanaryVerdict::Pass) if number >= count => return end_steps(pass, service),
+        Some(CanaryVerdict::Pass) if step_number >= step_count => return promote(pass, service),
         Some(CanaryVerdict::Pass) => {
             state = CanaryState {
                 spec_version: state.spec_version,
@@ -109,12 +123,15 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
     if service.is_updating() { pass.put_service(service) } else { mark_started(pass, &service) }
 }
 
+/// Returns the verdict of the current step, or `None` if there is none yet. The generated getter
+/// alone would return a default verdict in that case.
 fn stored_verdict(state: &CanaryState) -> Option<CanaryVerdict> {
-    state.verdict.map(|_| state.verdict())
+    if state.verdict.is_some() { Some(state.verdict()) } else { None }
 }
 
-/// Hands the service, whose canary state was removed, over to the rolling update.
-fn end_steps(pass: &mut Pass<'_>, service: Service) {
+/// Hands the service over to the rolling update, and resumes the update if it was paused. The
+/// caller has removed the canary state.
+fn promote(pass: &mut Pass<'_>, service: Service) {
     if service.is_update_paused() {
         mark_started(pass, &service)
     } else {
@@ -128,15 +145,18 @@ fn run_step(pass: &mut Pass<'_>, service: &Service, state: &CanaryState, config:
     let target = config.step_tasks(state.step, replicas);
     tasks::scale(pass, service, target);
 
-    let capacity = match tasks::serving_count(pass, service) {
+    // While canary tasks are missing, the serving ones get no more than their share among all
+    // tasks, so that they are not overloaded.
+    let servable_percent = match tasks::serving_count(pass, service) {
         0 => 0,
         serving if serving >= target => 100,
         serving => serving * 100 / serving.saturating_add(replicas),
     };
+    let servable_percent = u32::try_from(servable_percent).unwrap_or(u32::MAX);
     let step_percent = config.step_percent(state.step);
     let percent = match stored_verdict(state) {
         Some(CanaryVerdict::Fail) => 0,
-        _ => u32::try_from(capacity).map_or(step_percent, |capacity| capacity.min(step_percent)),
+        _ => step_percent.min(servable_percent),
     };
 
     let canary = Some(CanaryState { percent, ..state.clone() });

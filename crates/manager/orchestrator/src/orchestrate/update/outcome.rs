@@ -91,6 +91,8 @@ impl RollingUpdate<'_> {
     pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, task_id: &Id<Task>) {
         let operation = if self.rolling_back { "rollback" } else { "update" };
         let reason = format!("due to failure or early termination of task {task_id}");
+        // A restart for a dependency has not changed the spec. A rollback would instead undo the
+        // user's last update.
         let rolls_back = !self.rolling_back
             && self.config.failure_action() == FailureAction::FailureRollback
             && !dependents::is_dependency_restart(self.service);
@@ -128,6 +130,7 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     service.previous_spec = None;
     service.canary = None;
     service.spec_version = std::mem::take(&mut service.previous_spec_version);
+    // The restored version has run before, so it does not wait for its dependencies again.
     service.dependencies_met_version = Some(service.spec_version);
     set_status(
         pass,

@@ -33,6 +33,8 @@ pub fn restore(
     let mut updated = vec![restored.clone()];
 
     if routes_differ || settings.traefik_labels {
+        // Routes that are derived from labels, and authentication targets, can also change in
+        // other services. `updated` collects all services that must be written.
         let changes = [(Some(failed), Some(&*restored))];
         let services = with_updates(pass, &updated);
         let translated =

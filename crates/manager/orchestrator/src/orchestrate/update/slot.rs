@@ -23,9 +23,10 @@ pub struct SlotUpdate {
 impl SlotUpdate {
     /// Returns whether the new task failed and will not be retried. The old task keeps running.
     pub fn is_abandoned(&self) -> bool {
-        let failed = self.created_tasks.last().filter(|t| self_terminated(t));
+        let Some(last) = self.created_tasks.last() else { return false };
         !self.old_tasks.is_empty()
-            && failed.is_some_and(|t| !should_restart(t, &self.created_tasks))
+            && self_terminated(last)
+            && !should_restart(last, &self.created_tasks)
     }
 
     /// Returns whether a new task has been allowed to start while the old one is still active. A

@@ -9,7 +9,8 @@ use crate::slot::exclusivity_reason;
 pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
     let mut service = service.clone();
     service.update_status = Some(next_status(pass, &service, UpdateState::Updating));
-    set_progress_message(pass, &service, None);
+    let wait_reason = None;
+    set_progress_message(pass, &service, wait_reason);
 }
 
 /// Updates the status message with the reason the update is waiting, if any.
@@ -50,6 +51,8 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
 /// Sets the service's update state and message.
 pub fn set_status(pass: &mut Pass<'_>, mut service: Service, state: UpdateState, message: &str) {
     let status = next_status(pass, &service, state);
+    // `message` describes the current state, whereas `reason` explains an unusual outcome. A
+    // completed rollback therefore keeps the reason for which it started.
     let reason = match state {
         UpdateState::UpdateCompleted => String::new(),
         UpdateState::RollbackCompleted => status.reason,

@@ -9,7 +9,7 @@ use crate::pass::Pass;
 use crate::slot::new_task::create_task;
 use crate::slot::serving::{SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
-use crate::slot::{Slot, replicas, self_terminated};
+use crate::slot::{Slot, replicas, self_terminated, target_state};
 
 /// Returns the service's regular tasks, except those of removed slots.
 fn regular_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
@@ -27,9 +27,11 @@ fn is_serving(pass: &Pass<'_>, task: &Task) -> bool {
     task.should_run() && task_availability(pass, task) == SlotAvailability::Serving
 }
 
-/// Returns whether there is a version to compare with. A service that has just been scaled up may
-/// have no tasks yet, but one whose tasks cannot run has nothing to lose, and the update is
-/// probably the fix.
+/// Returns whether there is a stable version to compare the canary with.
+///
+/// A service without any regular task counts as having one, because it may just have been scaled
+/// up. If it has tasks but none can run, a canary would protect nothing and only delay the update,
+/// which is probably the fix.
 pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
     if regular_tasks(pass, service).next().is_none() {
         return true;
@@ -47,14 +49,14 @@ pub fn serving_count(pass: &Pass<'_>, service: &Service) -> u64 {
     canary_tasks(pass, service).filter(|task| is_serving(pass, task)).count() as u64
 }
 
-/// Describes the last failure if more canary tasks have failed than the update tolerates. The steps
-/// extend the monitor period.
+/// Describes the last failure if more canary tasks have failed than the update tolerates. Unlike in
+/// a rolling update, a failure counts even after the monitor period.
 pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let failed: Vec<&Task> = canary_tasks(pass, service).filter(|t| self_terminated(t)).collect();
     let last = failed.iter().max_by_key(|task| pass.creation_order(task))?;
     let tolerated = service.update_config().map_or(0.0, |config| config.max_failure_ratio);
     let ratio = failed.len() as f32 / replicas(service).max(1) as f32;
-    (ratio > tolerated).then(|| last.describe_failure())
+    if ratio > tolerated { Some(last.describe_failure()) } else { None }
 }
 
 /// Handles the canary tasks that are not part of a release in progress. The running tasks of a
@@ -106,10 +108,13 @@ pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
         pass.raise_desired_state(id, TaskState::Remove);
     }
 
-    // The regular slots may be created later in this pass, with the lowest free numbers.
-    let numbers = regular.iter().copied().chain((1..).filter(|number| !regular.contains(number)));
+    // Use the numbers of existing regular slots first. Then use the lowest free numbers, which
+    // regular slots that are created later in this pass get as well.
+    let free_numbers = (1..).filter(|number| !regular.contains(number));
+    let numbers = regular.iter().copied().chain(free_numbers);
     let missing = target.saturating_sub(occupied.len()).min(pass.remaining_capacity().max(1));
     for number in numbers.filter(|number| !occupied.contains_key(number)).take(missing) {
-        create_task(pass, service, &Slot { number, canary: true, ..Slot::default() }, false);
+        let slot = Slot { number, canary: true, ..Slot::default() };
+        create_task(pass, service, &slot, target_state(service));
     }
 }
