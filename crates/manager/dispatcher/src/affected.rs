@@ -1,12 +1,16 @@
 //! Determines which nodes a commit affects and which parts of their assignments may have changed.
 //! When a task changes, only the nodes on its networks recompute its service's endpoints.
+//!
+//! A *local* change concerns what a node needs for its own tasks, such as secrets, volumes and
+//! networks. A task is *self-contained* if it needs none that the node lacks, so it can be sent
+//! alone. An *urgent* change must not be delayed by [`pacing`](crate::pacing).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Certificate, Cluster, Config, ContainerAttachment, Network, NetworkAttachment, Node, Secret,
-    Service, Task, TaskState, Volume,
+    Certificate, Cluster, Config, Network, NetworkAttachment, Node, Secret, Service, Task,
+    TaskState, Volume,
 };
 use swarm_orchestrator::lease;
 use swarm_raft_store::{Action, Change, View};
@@ -113,7 +117,8 @@ impl Affected {
 
     fn record_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
         let is_removed = action == Action::Removed;
-        if is_removed || !old.is_some_and(|old| is_same_assignment(view, old, task)) {
+        let is_assignment_changed = old.is_none_or(|old| !is_same_assignment(view, old, task));
+        if is_removed || is_assignment_changed {
             self.record_task_assignment(view, task, old);
         }
         if versions(old, task).any(|task| !task.networks.is_empty()) {
@@ -156,7 +161,9 @@ impl Affected {
         }
 
         let can_wait = !is_removed && old.is_some_and(|old| is_progress(view, old, task));
-        self.is_urgent |= !can_wait;
+        if !can_wait {
+            self.is_urgent = true;
+        }
         self.mark_task(task);
 
         // The nodes on a network that the task has left must drop its backend.
@@ -205,7 +212,7 @@ impl Affected {
         self.sessions.insert(node.id().to_owned());
         self.all_sessions |= versions(old, node).any(|node| node.manager_status.is_some());
 
-        let current = (action != Action::Removed).then_some(node);
+        let current = if action == Action::Removed { None } else { Some(node) };
         if peer_list::differs(old, current) {
             self.is_urgent = true;
             self.changed_peers.insert(node.id().to_owned());
@@ -226,9 +233,15 @@ impl Affected {
         }
 
         // Attached containers are published as a service whose ID is that of the node.
-        if attachment_state(node) != old.map_or((false, &[][..]), attachment_state)
-            || action != Action::Updated
-        {
+        // They are withdrawn while the node is down.
+        let containers_changed = match old {
+            Some(old) if action == Action::Updated => {
+                old.is_down() != node.is_down()
+                    || old.container_attachments != node.container_attachments
+            }
+            _ => true,
+        };
+        if containers_changed {
             self.is_urgent = true;
             let attachments = versions(old, node).flat_map(|node| &node.container_attachments);
             self.mark_service(
@@ -320,7 +333,10 @@ struct RoutingState<'a> {
 impl<'a> RoutingState<'a> {
     /// Returns `None` if the task is not routable, and therefore in no endpoint.
     fn of(view: &View, task: &'a Task) -> Option<Self> {
-        is_routable(view, task).then(|| RoutingState {
+        if !is_routable(view, task) {
+            return None;
+        }
+        Some(RoutingState {
             is_ready: is_ready(view, task),
             is_starting: is_starting(view, task),
             canary: task.canary,
@@ -348,16 +364,20 @@ fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
 /// if the nodes learn of it later: it has no new address, and no backend of an existing service is
 /// withdrawn.
 fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
-    // A ready task ranks above a starting one, which ranks above any other.
-    let rank_before = (is_ready(view, old), is_starting(view, old));
-    let rank_after = (is_ready(view, new), is_starting(view, new));
-    let is_withdrawn = rank_after < rank_before;
+    let is_withdrawn = if is_ready(view, old) {
+        !is_ready(view, new)
+    } else if is_starting(view, old) {
+        !is_starting(view, new) && !is_ready(view, new)
+    } else {
+        false
+    };
+    let loses_backend = is_withdrawn && view.get::<Service>(new.service_id()).is_some();
 
     is_routable(view, old)
         && old.canary == new.canary
         && old.networks == new.networks
         && !has_static_address(new)
-        && !(is_withdrawn && view.get::<Service>(new.service_id()).is_some())
+        && !loses_backend
 }
 
 /// Returns whether only the node's volume inventory changed, on which no assignment or session
@@ -365,9 +385,4 @@ fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
 fn only_volumes_differ(old: &Node, new: &Node) -> bool {
     old.volumes != new.volumes
         && *old == Node { meta: old.meta, volumes: old.volumes.clone(), ..new.clone() }
-}
-
-/// Returns the container attachment state that is visible to other nodes.
-fn attachment_state(node: &Node) -> (bool, &[ContainerAttachment]) {
-    (node.is_down(), &node.container_attachments)
 }

@@ -74,11 +74,14 @@ impl AssignmentSet {
     /// if needed.
     fn peer_changes(&mut self, peers: &mut PeerList) -> (Bytes, Option<AssignmentChange>) {
         let after = std::mem::replace(&mut self.last_peer_change, peers.last_change());
-        let exclude_self = peers.changed_since(&self.node_id, after);
-        (
-            peers.changes_since(after),
-            exclude_self.then(|| peer_list::remove_self_change(&self.node_id)),
-        )
+        let shared_changes = peers.changes_since(after);
+
+        // All nodes receive the same encoded list, which may therefore contain the node itself.
+        if peers.changed_since(&self.node_id, after) {
+            (shared_changes, Some(peer_list::remove_self_change(&self.node_id)))
+        } else {
+            (shared_changes, None)
+        }
     }
 
     /// Returns the messages that update the agent to `desired` within `scope`. Updates are in
@@ -90,7 +93,7 @@ impl AssignmentSet {
         peers: &mut PeerList,
     ) -> Vec<AssignmentsMessage> {
         let (shared_changes, exclude_self) =
-            if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
+            if scope.all || scope.peers { self.peer_changes(peers) } else { (Bytes::new(), None) };
         let mut removed = self.stale_keys(scope, &desired);
         removed.sort_unstable_by(|a, b| b.cmp(a));
 
@@ -98,7 +101,8 @@ impl AssignmentSet {
         changes.extend(exclude_self);
         for (key, mut item) in desired {
             let digest = digest(&mut item);
-            if self.digests.insert(key, digest) != Some(digest) {
+            let sent_digest = self.digests.insert(key, digest);
+            if sent_digest != Some(digest) {
                 changes.push(update_change(item));
             }
         }
@@ -157,10 +161,12 @@ impl AssignmentSet {
         let mut remaining = MAX_MESSAGE_BYTES.saturating_sub(shared_changes.len());
         let size: usize = changes.iter().map(Message::encoded_len).sum();
 
+        // Usually everything fits in one message, which can take over the vector.
         if shared_changes.is_empty() && !changes.is_empty() && size <= remaining {
             return vec![AssignmentsMessage { changes, ..self.next_message() }];
         }
 
+        // The peer changes go first. The first message is filled up with other changes.
         if !shared_changes.is_empty() {
             messages.push(AssignmentsMessage { shared_changes, ..self.next_message() });
         }

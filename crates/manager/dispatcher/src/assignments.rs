@@ -240,16 +240,14 @@ fn add_registry_auth(
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     let Some(auth) = registry_auth(view, task) else { return };
-    assignments.entry(AssignmentKey::RegistryAuth(task.service_id().to_owned())).or_insert_with(
-        || {
-            let service_id = task.service_id.clone();
-            let auth = Some(auth.clone());
-            to_assignment(assignment::Item::RegistryAuth(RegistryAuthAssignment {
-                service_id,
-                auth,
-            }))
-        },
-    );
+    let key = AssignmentKey::RegistryAuth(task.service_id().to_owned());
+    assignments.entry(key).or_insert_with(|| {
+        let item = RegistryAuthAssignment {
+            service_id: task.service_id.clone(),
+            auth: Some(auth.clone()),
+        };
+        to_assignment(assignment::Item::RegistryAuth(item))
+    });
 }
 
 fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {

@@ -56,5 +56,5 @@ pub(super) fn changed_id(change: &Change) -> Option<IdBuf<Certificate>> {
     let new = change.object::<Certificate>()?;
     let is_changed =
         change.action != Action::Updated || change.old().map(assigned) != Some(assigned(new));
-    is_changed.then(|| new.id().to_owned())
+    if is_changed { Some(new.id().to_owned()) } else { None }
 }

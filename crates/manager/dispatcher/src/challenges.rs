@@ -31,7 +31,7 @@ pub(super) async fn publish_challenges(shared: &Shared) -> bool {
     let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
     let waits: Vec<_> =
         proxies.map(|node| publish_to(shared, node.id().to_owned(), &scope)).collect();
-    join_all(waits).await.contains(&true)
+    join_all(waits).await.into_iter().any(|is_serving| is_serving)
 }
 
 async fn publish_to(shared: &Shared, node_id: IdBuf<Node>, scope: &Scope) -> bool {

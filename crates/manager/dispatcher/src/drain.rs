@@ -52,9 +52,9 @@ pub(super) async fn wait_drained(
 
     let services = BTreeSet::from([service_id.to_owned()]);
     let scope = Scope { services, ..Scope::default() };
-    let nodes =
-        affected.map(|node| drain_node(shared, node.id(), &scope, Id::new(&request.task_id)));
-    join_all(nodes).await.contains(&true)
+    let task_id = Id::new(&request.task_id);
+    let drains = affected.map(|node| drain_node(shared, node.id(), &scope, task_id));
+    join_all(drains).await.into_iter().any(|has_requests| has_requests)
 }
 
 /// Waits until the node has applied `scope`. Returns whether it still has requests to the task, in
@@ -71,7 +71,9 @@ async fn drain_node(
         // The node's report was lost with its session.
         return shared.store.view().get::<Node>(node_id).is_some_and(|node| !node.is_down());
     };
-    timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await != Ok(true)
+    // If the wait times out or the session closes, requests may remain.
+    let is_idle = timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await.unwrap_or(false);
+    !is_idle
 }
 
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied

@@ -1,5 +1,8 @@
 //! Service endpoint assignments: addresses, names and backends per network. They are identical for
 //! all nodes and computed once.
+//!
+//! A task is a backend while it is *routable*: its address is valid. A backend is *starting* once
+//! its container has started, and *ready* while it accepts requests.
 
 pub(crate) mod attachments;
 
@@ -170,7 +173,7 @@ fn find_service<'a>(view: &'a View, service_id: &Id<Service>) -> Option<Cow<'a, 
 
     let id = service_id.into();
     let is_scoped = view.tasks_by_service(service_id).any(|task| task.dns_scoped);
-    let dns_scope = is_scoped.then(DnsScope::default);
+    let dns_scope = if is_scoped { Some(DnsScope::default()) } else { None };
     Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
 }
 
@@ -215,9 +218,14 @@ fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
 
     let mut seen = BTreeSet::new();
     backends.retain_mut(|backend| {
-        if !backend.static_ipv6.is_empty() && !seen.insert(backend.static_ipv6.clone()) {
-            backend.static_ipv6.clear();
+        if !backend.static_ipv6.is_empty() {
+            let is_first_with_ipv6 = seen.insert(backend.static_ipv6.clone());
+            if !is_first_with_ipv6 {
+                backend.static_ipv6.clear();
+            }
         }
+
+        // The backend is kept only if it is the first with its IPv4 address.
         seen.insert(backend.address.clone())
     });
 }
@@ -369,8 +377,12 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
 /// being shut down on a down node is not routable, so that clients fail immediately instead of
 /// timing out.
 pub(super) fn is_routable(view: &View, task: &Task) -> bool {
-    (TaskState::Assigned..=TaskState::Running).contains(&task.state())
-        && !(task.desired_state() >= TaskState::Shutdown && is_node_down(view, task))
+    if !(TaskState::Assigned..=TaskState::Running).contains(&task.state()) {
+        return false;
+    }
+
+    let is_given_up = task.desired_state() >= TaskState::Shutdown && is_node_down(view, task);
+    !is_given_up
 }
 
 fn is_node_down(view: &View, task: &Task) -> bool {
@@ -381,9 +393,10 @@ fn is_node_down(view: &View, task: &Task) -> bool {
 /// agent stops it afterwards. Tasks of a removed service remain ready while running, because they
 /// have no replacement and other stopping tasks may still need them.
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
-    let is_stopping = task.desired_state() >= TaskState::Shutdown;
+    let is_withdrawn = task.desired_state() >= TaskState::Shutdown
+        && view.get::<Service>(task.service_id()).is_some();
     task.state() == TaskState::Running
-        && !(is_stopping && view.get::<Service>(task.service_id()).is_some())
+        && !is_withdrawn
         && task.status.as_ref().is_none_or(|status| !status.stopping)
         && !is_node_down(view, task)
 }

@@ -26,7 +26,8 @@ pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscript
 
     loop {
         // Wait for a commit, or until delayed changes are due.
-        let mut event = match pacer.deadline().into_iter().chain(new_tasks.deadline()).min() {
+        let deadline = [pacer.deadline(), new_tasks.deadline()].into_iter().flatten().min();
+        let mut event = match deadline {
             Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
             None => Some(events.next().await),
         };
@@ -58,7 +59,7 @@ async fn notify(shared: &Shared, changes: &Affected) {
     };
 
     for (number, session) in affected.into_iter().enumerate() {
-        if number % NOTIFY_BATCH_SIZE == NOTIFY_BATCH_SIZE - 1 {
+        if (number + 1).is_multiple_of(NOTIFY_BATCH_SIZE) {
             tokio::task::yield_now().await;
         }
         if changes.affects_session(&session.node_id) {

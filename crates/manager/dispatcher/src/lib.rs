@@ -283,6 +283,12 @@ impl Dispatcher {
     }
 }
 
+/// Returns how far a node's clock is ahead in milliseconds, which is negative if it is behind.
+fn skew_ms(sent_at: UnixTime, received_at: UnixTime) -> i64 {
+    const NANOS_PER_MILLI: i64 = 1_000_000;
+    sent_at.as_nanos().saturating_sub(received_at.as_nanos()) / NANOS_PER_MILLI
+}
+
 fn term_expired() -> Status {
     ApiError::Unavailable("the leader's term is over".into()).into()
 }
@@ -365,9 +371,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             description: request.description,
             tls: request.tls,
             tunnel_keys: request.tunnel_keys,
-            skew_ms: request.sent_at.map(|sent| {
-                UnixTime::from(sent).as_nanos().saturating_sub(now.as_nanos()) / 1_000_000
-            }),
+            skew_ms: request.sent_at.map(|sent_at| skew_ms(sent_at.into(), now)),
             disk: request.disk,
         };
 

@@ -1,5 +1,9 @@
 //! Node failure detection. A node that misses its heartbeats is marked down, after a grace period
 //! for discovering this leader.
+//!
+//! A node is *ready* from its registration, and *disconnected* after it has closed its session. It
+//! is marked *down* in one of two ways: its session is *overdue* because heartbeats have stopped,
+//! or it has been *missing*, without any session on this leader, for the grace period.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

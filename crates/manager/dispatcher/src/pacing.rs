@@ -27,7 +27,7 @@ pub(super) struct Pacer {
     services: BTreeMap<IdBuf<Service>, BTreeSet<IdBuf<Network>>>,
     /// Delayed services whose backends in the HTTP proxy changed too.
     routed: BTreeSet<IdBuf<Service>>,
-    /// Services in transition of which a ready task has been sent.
+    /// Services with tasks that are starting or stopping, of which a ready task has been sent.
     serving: BTreeSet<IdBuf<Service>>,
     /// Earliest time of the next update that is not urgent.
     next_update: Option<Instant>,
@@ -42,6 +42,7 @@ impl Pacer {
     /// Either takes the endpoint changes out of `changes`, or adds the delayed ones to them.
     pub(super) fn pace(&mut self, view: &View, changes: &mut Affected, now: Instant) {
         let mut can_wait = !changes.is_urgent && self.next_update.is_some_and(|next| now < next);
+        // Every service must be observed, even once it is clear that the update cannot wait.
         for id in changes.services.keys() {
             can_wait &= self.observe(view, id);
         }

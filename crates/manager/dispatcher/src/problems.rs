@@ -1,5 +1,7 @@
 //! The problems that nodes report in their heartbeats. A report lasts no longer than its session.
 
+use std::time::Duration;
+
 use swarm_api::time::UnixTime;
 use swarm_api::{Node, ProblemReport};
 use swarm_problem::node::{MAX_REPORT_AGE, NODE_DOWN, NODE_NOT_REPORTING, incoming};
@@ -28,7 +30,7 @@ impl Dispatcher {
                     continue;
                 }
                 Some((received_at, _)) => received_at.elapsed(),
-                None => Default::default(),
+                None => Duration::ZERO,
             };
 
             let object = Object { name: node.trusted_name().into(), ..Object::of(node) };

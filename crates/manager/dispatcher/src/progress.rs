@@ -26,7 +26,7 @@ struct SentMessage {
 
 impl Progress {
     /// Counts a change that affects the node.
-    pub(super) fn touch(&mut self) {
+    pub(super) fn count_change(&mut self) {
         self.change_count += 1;
     }
 
@@ -43,7 +43,8 @@ impl Progress {
     /// Records that messages up to `version` cover the first `change_count` changes.
     pub(super) fn record_sent(&mut self, version: u64, change_count: u64) {
         self.version = self.version.max(version);
-        // The changes of a replaced entry settle with the new one.
+        // If the queue is full, its newest entry is replaced. The new entry covers its changes too,
+        // so they only settle later.
         self.sent.truncate(MAX_TRACKED_MESSAGES - 1);
         self.sent.push_back(SentMessage { version: self.version, change_count });
     }
@@ -76,10 +77,10 @@ mod tests {
     #[test]
     fn change_settles_when_message_is_applied() {
         let mut progress = Progress::default();
-        progress.touch();
+        progress.count_change();
         progress.record_sent(1, 1);
-        progress.touch();
-        progress.touch();
+        progress.count_change();
+        progress.count_change();
         progress.record_sent(3, 3);
         assert_eq!(progress.record_applied(1), Some(1));
         assert_eq!(progress.record_applied(2), None);
@@ -91,11 +92,11 @@ mod tests {
     fn change_without_message_settles_with_previous_message() {
         let mut progress = Progress::default();
         progress.record_sent(1, 0);
-        progress.touch();
+        progress.count_change();
         progress.record_sent(progress.version(), 1);
         assert_eq!(progress.settle(), None, "the first message is not applied yet");
         assert_eq!(progress.record_applied(1), Some(1));
-        progress.touch();
+        progress.count_change();
         progress.record_sent(progress.version(), 2);
         assert_eq!(progress.settle(), Some(2));
     }

@@ -17,6 +17,9 @@ use super::session::Session;
 use super::validate_node;
 use super::validate_node::AddressConflict;
 
+/// The status message of a ready node, which replaces the reason that it was not ready.
+const NO_MESSAGE: &str = "";
+
 /// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting
 /// to a new leader causes no commits. A node with an address conflict is marked down and receives
 /// an error.
@@ -120,7 +123,7 @@ fn accept_registration(
     let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
     let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
     let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
-    set_state(&mut updated, NodeState::NodeReady, "", now);
+    set_state(&mut updated, NodeState::NodeReady, NO_MESSAGE, now);
     updated.status.get_or_insert_default().addr = addr;
 
     if updated == *node {
@@ -140,8 +143,9 @@ fn accept_registration(
 
 /// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
 pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(), ApiError> {
-    let unready = shared.store.view().get::<Node>(&session.node_id).is_some_and(|n| !n.is_ready());
-    if !unready {
+    let needs_update =
+        shared.store.view().get::<Node>(&session.node_id).is_some_and(|n| !n.is_ready());
+    if !needs_update {
         return Ok(());
     }
 
@@ -156,7 +160,7 @@ pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(
 
             // The session may have timed out or been replaced while this write was queued.
             if shared.sessions.find(&session.node_id, &session.id).is_some() {
-                set_state(&mut node, NodeState::NodeReady, "", now);
+                set_state(&mut node, NodeState::NodeReady, NO_MESSAGE, now);
                 tx.update(node)?;
             }
             Ok(())
@@ -240,6 +244,7 @@ pub(super) async fn record_heartbeat(
         }
     }
 
+    // Most heartbeats change nothing. Those that do are applied again inside the transaction.
     if apply_heartbeat(&view, session, heartbeat).is_none() || !session.try_reserve_write() {
         return Ok(());
     }
@@ -279,7 +284,8 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
             tls,
             ..sanitize_description(description, node)
         });
-        hostname::claim(view, node, &mut updated, None);
+        let remote_addr = None;
+        hostname::claim(view, node, &mut updated, remote_addr);
     }
 
     if let Some(tls) = &heartbeat.tls
@@ -307,15 +313,18 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
         }
     }
 
-    (updated != *node).then_some(updated)
+    if updated == *node { None } else { Some(updated) }
 }
 
 /// Returns the skew to store, or `None` if it does not differ significantly from `stored`.
 fn skew_update(stored: i64, skew: i64) -> Option<i64> {
-    let skew = if skew.abs() < MIN_SKEW_MS { 0 } else { skew };
-    let same =
-        if skew == 0 { stored == 0 } else { stored != 0 && stored.abs_diff(skew) < SKEW_STEP_MS };
-    (!same).then_some(skew)
+    if skew.abs() < MIN_SKEW_MS {
+        // The clock is correct, so a stored skew is cleared.
+        return if stored == 0 { None } else { Some(0) };
+    }
+
+    let is_significant = stored == 0 || stored.abs_diff(skew) >= SKEW_STEP_MS;
+    if is_significant { Some(skew) } else { None }
 }
 
 /// Builds the session message. Returns `None` if the node was removed.

@@ -1,5 +1,9 @@
 //! Agent sessions: registrations, liveness deadlines and pending changes. This state exists only on
 //! the current leader; a new leader starts empty and waits for agents to reconnect.
+//!
+//! Each change to a node's assignments gets a number. It is *pending* until the assignments stream
+//! has sent it in a message with a *version*, and *settled* once the node reports that it has
+//! applied that version.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -98,9 +102,11 @@ impl Session {
     pub(super) fn queue_changes(&self, scope: Scope) -> u64 {
         let mut pending = self.pending.lock();
         if !scope.is_empty() {
-            pending.singleton_changes += u64::from(scope.lease_changed);
+            if scope.lease_changed {
+                pending.singleton_changes += 1;
+            }
             pending.scope.merge(scope);
-            pending.progress.touch();
+            pending.progress.count_change();
             self.assignments_changed.notify_one();
         }
         pending.progress.change_count()

@@ -100,8 +100,8 @@ pub(super) async fn write_reports(
 async fn write_batch(shared: &Shared, batch: &[Report]) -> Result<Vec<RejectedStatus>, StoreError> {
     let updates = batch.iter().flat_map(|r| r.updates.iter().map(|u| (&*r.node_id, u)));
     let mut updates: Vec<_> = updates.collect();
-    // Adjacent tasks share pages of the store, on every manager. The sort is stable, so a task's
-    // updates remain in order.
+    // Sorted writes copy fewer pages of the store, because tasks with adjacent IDs share a page.
+    // The sort is stable, so a task's updates remain in order.
     updates.sort_by(|(_, a), (_, b)| a.task_id.cmp(&b.task_id));
     record_task_statuses(&shared.store, &shared.clock, &updates).await
 }

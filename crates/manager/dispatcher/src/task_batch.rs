@@ -48,7 +48,7 @@ impl TaskBatch {
 
         let nodes = u32::try_from(changes.tasks_by_node.len()).unwrap_or(u32::MAX);
         let interval = INTERVAL_PER_NODE.saturating_mul(nodes).min(MAX_INTERVAL);
-        self.not_before = (nodes >= MIN_NODES).then(|| now + interval);
+        self.not_before = if nodes >= MIN_NODES { Some(now + interval) } else { None };
     }
 }
 

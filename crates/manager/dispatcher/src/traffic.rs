@@ -85,14 +85,17 @@ impl TrafficRecords {
 
         // Reports may have been lost between two sessions, so a new session starts a new interval.
         let previous = records.nodes.remove(report.node_id);
-        let from = previous.filter(|n| n.session_id == report.session_id).map(|n| n.reported.from);
+        let session_start = match previous {
+            Some(node) if node.session_id == report.session_id => Some(node.reported.from),
+            _ => None,
+        };
 
         let mut active: HashMap<IdBuf<Service>, u64> = HashMap::new();
         for (service, entry) in entries {
             let record = records.services.entry(service.id().to_owned()).or_default();
             record.add(service, report.node_id, entry, now);
             // The first report of a session covers an unknown period.
-            if from.is_some() {
+            if session_start.is_some() {
                 record.add_to_rate(entry, now, window);
             }
             if entry.active > 0 {
@@ -101,7 +104,7 @@ impl TrafficRecords {
             }
         }
 
-        let reported = Coverage { from: from.unwrap_or(now), until: now };
+        let reported = Coverage { from: session_start.unwrap_or(now), until: now };
         let node = NodeRecord { session_id: report.session_id.to_owned(), reported, active };
         records.nodes.insert(report.node_id.to_owned(), node);
         records.prune(view, now);
@@ -143,6 +146,8 @@ impl TrafficRecords {
     /// are averaged.
     pub fn has_all_rates(&self, view: &View) -> bool {
         let window = self.0.lock().rate_window;
+
+        // Allow for about two heartbeat periods since the last report.
         let max_delay = window / MIN_REPORTS_PER_WINDOW * 2;
         self.coverage(view).is_some_and(|coverage| {
             coverage.from.elapsed() >= window && coverage.until.elapsed() <= max_delay
@@ -187,9 +192,11 @@ fn accepted_entries<'a>(
     view: &'a View,
     report: &TrafficReport<'a>,
 ) -> Vec<(&'a Service, &'a HttpTraffic)> {
-    if report.entries.is_empty()
-        || !view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node))
-    {
+    if report.entries.is_empty() {
+        return Vec::new();
+    }
+    let is_proxy = view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node));
+    if !is_proxy {
         return Vec::new();
     }
 

@@ -94,8 +94,13 @@ impl UsageRecords {
         let now = Instant::now();
         let reports = records.reports.values().filter(|report| report.expires_at > now);
         let tasks = reports.flat_map(|report| &report.tasks);
-        let selected = tasks.filter(|(_, (service, _))| services.contains(&**service));
-        selected.map(|(id, (_, usage))| (id.clone(), usage.nano_cpus)).collect()
+        let mut cpu_by_task = BTreeMap::new();
+        for (task_id, (service_id, usage)) in tasks {
+            if services.contains(&**service_id) {
+                cpu_by_task.insert(task_id.clone(), usage.nano_cpus);
+            }
+        }
+        cpu_by_task
     }
 
     /// Appends the current usage to the histories and drops expired reports and deleted objects.

@@ -9,7 +9,6 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
-
 use swarm_api::{Node, NodeDescription, Resources, TunnelKey, name};
 use swarm_raft_store::View;
 
@@ -106,7 +105,6 @@ fn are_resources_in_range(resources: &Resources) -> bool {
 /// Returns whether the node changed state recently enough to keep its addresses reserved.
 fn retains_addresses(node: &Node, now: UnixTime) -> bool {
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
-
     since.is_some_and(|since| UnixTime::from(since) + ADDRESS_RETENTION > now)
 }
 
@@ -201,14 +199,13 @@ impl AddressConflict {
         let others = view.all::<Node>().filter(|other| other.id != node.id);
         let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = others.partition(|n| n.is_ready());
 
-        // A node that may only be rebooting keeps its addresses against new claims, but not against
-        // a node that already had them.
-        let rebooting =
-            not_ready.into_iter().filter(|other| !is_unchanged && retains_addresses(other, now));
-        ready
-            .into_iter()
-            .chain(rebooting)
-            .find_map(|other| Self::with_node(other, description, remote_ip))
+        // A node that is not ready may only be rebooting, so it keeps its addresses against new
+        // claims. It does not keep them against a node that already had the same addresses.
+        let mut candidates = ready;
+        if !is_unchanged {
+            candidates.extend(not_ready.into_iter().filter(|other| retains_addresses(other, now)));
+        }
+        candidates.into_iter().find_map(|other| Self::with_node(other, description, remote_ip))
     }
 
     /// Returns the conflict with `other`, if it uses an address in `description`.

@@ -49,7 +49,8 @@ fn backend(node: &Node, attachment: &ContainerAttachment) -> Backend {
     let names = [short_id(&attachment.container_id).to_owned(), attachment.name.clone()];
     let names = names.into_iter().filter(|name| !name.is_empty()).chain(attachment.aliases.clone());
 
-    // A name with dots could shadow an external domain name.
+    // A name with dots could shadow an external domain name. A worker's containers therefore get
+    // such names only as local names.
     let is_worker = node.role() == NodeRole::Worker;
     let (local_names, names) = names.partition(|name| is_worker && name.contains('.'));
 

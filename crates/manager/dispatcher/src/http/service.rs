@@ -59,7 +59,7 @@ impl<'a> Resolver<'a> {
 /// Returns whether the change of a service can affect the target that a forward authentication
 /// address resolves to.
 pub(super) fn reference_may_differ(old: Option<&Service>, new: Option<&Service>) -> bool {
-    let Some((old, new)) = old.zip(new) else { return true };
+    let (Some(old), Some(new)) = (old, new) else { return true };
     old.spec != new.spec || effective_routes(old) != effective_routes(new)
 }
 
@@ -87,8 +87,8 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
 
 /// Returns the ready tasks in the ingress network, ordered by ID.
 pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
-    // The reconciler removes the tasks one commit later. Requests must wait for the next task from
-    // now on.
+    // When a service goes to sleep, the reconciler removes its tasks only in the next commit. A
+    // request that arrives in between must wait for a new task, not reach one that is stopping.
     if service.is_sleeping() {
         return Vec::new();
     }
@@ -123,8 +123,9 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
 }
 
 /// Maps the ports that the last update has changed to their previous values, if that update
-/// replaces `task`. A port is not mapped if its routes had different ports, because a route could
-/// otherwise expose the port of another.
+/// replaces `task`. For example, if a route changes from port 80 to 8080, the old tasks still
+/// listen on 80. A port is not mapped if its routes had different ports before, because one route
+/// could then expose the port of another.
 fn port_overrides(service: &Service, task: &Task) -> BTreeMap<u32, u32> {
     let is_replaced = task.spec_version == service.previous_spec_version
         && task.spec_version != service.spec_version;

@@ -148,6 +148,7 @@ impl Broker {
             return false;
         }
 
+        // The lock was released for the send, so the subscriber may have left.
         let mut state = self.shared.state();
         let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
             return false;
@@ -214,17 +215,23 @@ fn unresolved(error: ResolveError, reference: &str) -> ApiError {
 }
 
 fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Result<(), ApiError> {
-    let is_enabled = view.cluster().is_some_and(|cluster| cluster.http_settings().access_log);
-    let problem = if !access_log && *selector == LogSelector::default() {
-        "log selector must specify at least one service or task"
-    } else if access_log && !selector.task_ids.is_empty() {
-        "access logs are selected by service, not by task"
-    } else if access_log && !is_enabled {
-        "access logs are disabled: enable them with 'swarmctl update --http-access-log'"
-    } else {
+    if !access_log {
+        if *selector == LogSelector::default() {
+            let message = "log selector must specify at least one service or task";
+            return Err(ApiError::Invalid(message.into()));
+        }
         return Ok(());
-    };
-    Err(ApiError::Invalid(problem.into()))
+    }
+
+    if !selector.task_ids.is_empty() {
+        return Err(ApiError::Invalid("access logs are selected by service, not by task".into()));
+    }
+    if !view.cluster().is_some_and(|cluster| cluster.http_settings().access_log) {
+        let message =
+            "access logs are disabled: enable them with 'swarmctl update --http-access-log'";
+        return Err(ApiError::Invalid(message.into()));
+    }
+    Ok(())
 }
 
 /// State of the background task that drives one subscription.
@@ -280,7 +287,8 @@ impl SubscriptionDriver {
         let State { listeners, subscribers } = &mut *guard;
         let Some(Subscriber { subscription, .. }) = subscribers.get_mut(&self.subscription_id)
         else {
-            return (Vec::new(), true);
+            let is_finished = true;
+            return (Vec::new(), is_finished);
         };
 
         let mut read_errors =

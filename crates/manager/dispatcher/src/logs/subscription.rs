@@ -23,7 +23,8 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node's selected tasks and read progress.
 struct NodeProgress {
-    /// The selected tasks on this node: service ID by task ID.
+    /// The selected tasks on this node: service ID by task ID. For access logs, the node's ID
+    /// stands in for a task, which has no service.
     service_by_task: BTreeMap<IdBuf<Task>, Option<IdBuf<Service>>>,
     /// IDs of the tasks whose logs have not been requested from the node yet.
     unrequested_tasks: BTreeSet<IdBuf<Task>>,
@@ -83,8 +84,13 @@ impl Subscription {
 
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             let Some(node_id) = task.node_id() else {
-                if !self.options.follow && self.reported_unscheduled.insert(task.id().to_owned()) {
-                    read_errors.push(format!("task {} has not been scheduled", task.full_name()));
+                // In follow mode, the task is picked up once it has a node.
+                if !self.options.follow {
+                    let is_first_report = self.reported_unscheduled.insert(task.id().to_owned());
+                    if is_first_report {
+                        read_errors
+                            .push(format!("task {} has not been scheduled", task.full_name()));
+                    }
                 }
                 continue;
             };
@@ -95,7 +101,9 @@ impl Subscription {
             let progress =
                 self.nodes.entry(node_id.to_owned()).or_insert_with(|| NodeProgress::new(now));
             let service_id = Some(task.service_id().to_owned());
-            if progress.service_by_task.insert(task.id().to_owned(), service_id).is_none() {
+            let is_new =
+                progress.service_by_task.insert(task.id().to_owned(), service_id).is_none();
+            if is_new {
                 progress.unrequested_tasks.insert(task.id().to_owned());
                 progress.last_activity = now;
             }
@@ -148,6 +156,7 @@ impl Subscription {
                 {
                     read_errors.push(format!("node {} is not available", hostname(view, node_id)));
                     progress.reported_unavailable = true;
+                    // In follow mode, the request is repeated until the node is back.
                     progress.done = !follow;
                 }
                 continue;

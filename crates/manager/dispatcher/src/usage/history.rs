@@ -9,9 +9,21 @@ use swarm_rpc::UsageSample;
 
 /// Number of values per sample.
 const VALUE_COUNT: usize = 6;
-/// Downsampling factor and capacity of each level. With 5 s samples, the levels hold 10 minutes at
-/// 5 s, 3 hours at 1 minute, and 1 day at 10 minutes.
-const LEVELS: [(usize, usize); 3] = [(1, 120), (12, 180), (10, 144)];
+/// With 5 s samples, the levels hold 10 minutes at 5 s, 3 hours at 1 minute, and 1 day at 10
+/// minutes.
+const LEVELS: [Resolution; 3] = [
+    Resolution { factor: 1, capacity: 120 },
+    Resolution { factor: 12, capacity: 180 },
+    Resolution { factor: 10, capacity: 144 },
+];
+
+/// The parameters of one level.
+struct Resolution {
+    /// Number of samples of the previous level that are averaged into one.
+    factor: usize,
+    /// Number of samples that the level keeps.
+    capacity: usize,
+}
 
 /// A sample packed into 28 bytes, with about seven significant digits per value.
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,7 +112,7 @@ impl History {
     /// Appends a sample.
     pub fn push(&mut self, sample: &UsageSample) {
         let mut next = PackedSample::pack(sample);
-        for (level, (factor, capacity)) in self.0.iter_mut().zip(LEVELS) {
+        for (level, Resolution { factor, capacity }) in self.0.iter_mut().zip(LEVELS) {
             let Some(mean) = level.add(next, factor, capacity) else { return };
             next = mean;
         }
