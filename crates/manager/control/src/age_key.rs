@@ -10,6 +10,9 @@ use crate::Sops;
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator;
 
+/// The stack name under which the cluster-wide keys are stored.
+const CLUSTER_WIDE: &str = "";
+
 /// Maximum number of keys of the cluster or of one stack.
 const MAX_KEYS_PER_SCOPE: usize = 16;
 /// Maximum number of keys in total. They are part of the cluster object.
@@ -23,6 +26,8 @@ pub async fn ensure(
     authorize(context, &request)?;
 
     let stack = request.stack.as_str();
+    // A helper process generates the key, which must happen before the transaction because a
+    // transaction may not perform I/O.
     let needs_key = request.rotate || keys_of(&context.view().await?, stack).next().is_none();
     let new_key = if needs_key { Some(generate(context, stack).await?) } else { None };
 
@@ -61,21 +66,22 @@ fn authorize(context: &ControlContext, request: &EnsureAgeKeyRequest) -> Result<
 }
 
 async fn generate(context: &ControlContext, stack: &str) -> Result<AgeKey, ApiError> {
-    let pair = helper(context)?
+    let pair = backend(context)?
         .generate_key()
         .await
         .map_err(|error| ApiError::Internal(format!("cannot generate an age key: {error}")))?;
     Ok(AgeKey { stack: stack.to_owned(), recipient: pair.recipient, private_key: pair.private_key })
 }
 
-/// Applies the request to `keys`. `new_key` is discarded if a concurrent request has created the
-/// first key.
+/// Applies the request to the stored `keys` of all stacks.
 fn edit(
     keys: &mut Vec<AgeKey>,
     request: &EnsureAgeKeyRequest,
     new_key: Option<AgeKey>,
 ) -> Result<(), ApiError> {
     let in_scope = |key: &AgeKey| key.stack == request.stack;
+    // Two requests can both find that there is no key yet, and both generate one. The key of the
+    // second request is then discarded.
     if request.rotate || !keys.iter().any(in_scope) {
         keys.extend(new_key);
     }
@@ -109,13 +115,13 @@ pub fn private_keys(view: &View, stack: &str) -> Vec<String> {
     if !stack.is_empty() {
         keys.extend(keys_of(view, stack));
     }
-    keys.extend(keys_of(view, ""));
+    keys.extend(keys_of(view, CLUSTER_WIDE));
 
     keys.into_iter().map(|key| key.private_key.clone()).collect()
 }
 
 /// Returns the implementation of key generation and decryption.
-pub fn helper(context: &ControlContext) -> Result<&dyn Sops, ApiError> {
+pub fn backend(context: &ControlContext) -> Result<&dyn Sops, ApiError> {
     context
         .sops
         .as_deref()
@@ -125,7 +131,7 @@ pub fn helper(context: &ControlContext) -> Result<&dyn Sops, ApiError> {
 /// Describes a request for the audit log.
 pub fn describe(request: &EnsureAgeKeyRequest) -> String {
     let mut text = match request.stack.as_str() {
-        "" => "age key".to_owned(),
+        CLUSTER_WIDE => "age key".to_owned(),
         stack => format!("age key of stack {stack}"),
     };
     if request.rotate {

@@ -113,9 +113,10 @@ fn add_client(
     let mut cluster = stored_cluster(tx.view())?.clone();
 
     // The name of an expired client can be reused.
-    cluster
-        .api_clients
-        .retain(|existing| existing.name != request.name || !is_expired(existing, now));
+    cluster.api_clients.retain(|existing| {
+        let is_replaced = existing.name == request.name && is_expired(existing, now);
+        !is_replaced
+    });
     if cluster.api_clients.iter().any(|existing| existing.name == request.name) {
         let message = format!("client {} already exists: remove it first", request.name);
         return Err(ApiError::AlreadyExists(message));
@@ -132,6 +133,7 @@ fn add_client(
     Ok(response)
 }
 
+/// Issues a new certificate for the existing client `id`, and replaces its record.
 fn reissue_certificate(
     tx: &mut Transaction,
     id: &str,
@@ -151,6 +153,8 @@ fn reissue_certificate(
     Ok(response)
 }
 
+/// Signs the certificate request. The response contains the client's record, which the caller must
+/// store.
 fn issue_certificate(
     cluster: &Cluster,
     id: &str,

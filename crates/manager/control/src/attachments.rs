@@ -1,5 +1,14 @@
 //! Attaches standalone containers to attachable networks. A node sends its full attachment set on
 //! every change and for each new session, so unused addresses cannot leak.
+//!
+//! Three lists of attachments are involved:
+//!
+//! - *requested*: as the node sent them, with a network name or ID.
+//! - *valid*: the requested ones that passed validation, with the network's ID.
+//! - *stored*: the valid ones that have an address, in `Node::container_attachments`.
+//!
+//! The response returns the stored list, and a reason for each requested attachment that is not in
+//! it.
 
 use prost::Message;
 use swarm_access::authorize::calling_node;
@@ -96,36 +105,36 @@ fn sync_attachments(
     let view = tx.view().clone();
     let node = view.get::<Node>(node_id).ok_or_else(|| ApiError::NodeRemoved(node_id.into()))?;
 
+    // If a request is delayed until after a later one, it must not overwrite the newer list.
     let version = node.attachments_version;
     if version != request.base_version {
         return Ok(SyncAttachmentsResponse { version, outdated: true, ..Default::default() });
     }
 
-    // `requested` and `desired` are parallel. A rejection must name the network as the node sent
-    // it, whereas the allocator needs the resolved network ID.
-    let mut requested = Vec::new();
-    let mut desired = Vec::new();
+    let mut valid = Vec::new();
     let mut rejected = Vec::new();
-    for attachment in &request.attachments {
-        match validate_attachment(&view, node, attachment, &desired) {
-            Ok(admitted) => {
-                requested.push(attachment);
-                desired.push(ContainerAttachment {
-                    claimed_at: claimed_at(&view, node, &admitted),
-                    ..admitted
-                });
+    // The requested form of each entry of `valid`. If the allocation fails, the rejection must name
+    // the network as the node sent it.
+    let mut valid_as_requested = Vec::new();
+    for requested in &request.attachments {
+        match validate_attachment(&view, node, requested, &valid) {
+            Ok(mut attachment) => {
+                attachment.claimed_at = claimed_at(&view, node, &attachment);
+                valid.push(attachment);
+                valid_as_requested.push(requested);
             }
-            Err(error) => rejected.push(rejection(attachment, error)),
+            Err(error) => rejected.push(rejection(requested, error)),
         }
     }
 
-    let mut allocation = connector.sync_attachments(&view, node, desired);
+    // The allocator returns one result for each valid attachment, in the same order.
+    let mut allocation = connector.sync_attachments(&view, node, valid);
     let mut attachments = Vec::new();
-    for (attachment, result) in requested.into_iter().zip(allocation.results) {
+    for (requested, result) in valid_as_requested.into_iter().zip(allocation.results) {
         match result {
             Ok(attachment) => attachments.push(attachment),
             Err(error) => {
-                rejected.push(rejection(attachment, ApiError::Conflict(error.to_string())))
+                rejected.push(rejection(requested, ApiError::Conflict(error.to_string())))
             }
         }
     }
@@ -144,7 +153,8 @@ fn sync_attachments(
 }
 
 /// Returns the store version at which the container claimed its current DNS name and aliases.
-/// Changing any of them counts as a new claim.
+/// Changing any of them counts as a new claim. If containers on several nodes have the same name,
+/// the oldest claim has precedence.
 fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
     let unchanged = node.container_attachments.iter().find(|stored| {
         stored.container_id == attachment.container_id
@@ -192,26 +202,27 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
     Ok(())
 }
 
-/// Validates an attachment and resolves its network ID. `accepted` contains the attachments
-/// validated so far.
+/// Validates a requested attachment and resolves its network ID. `valid` contains the earlier
+/// attachments of the request that passed validation.
 fn validate_attachment(
     view: &View,
     node: &Node,
     attachment: &ContainerAttachment,
-    accepted: &[ContainerAttachment],
+    valid: &[ContainerAttachment],
 ) -> Result<ContainerAttachment, ApiError> {
     check_names(node, attachment)?;
 
     // Existing attachments remain valid regardless of later changes to the network.
     let container_id = &attachment.container_id;
     let is_stored = is_attached(&node.container_attachments, container_id, attachment.network_id());
-    if is_stored && !is_attached(accepted, container_id, attachment.network_id()) {
+    let is_duplicate = is_attached(valid, container_id, attachment.network_id());
+    if is_stored && !is_duplicate {
         return Ok(attachment.clone());
     }
 
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
-    if is_attached(accepted, container_id, network.id()) {
+    if is_attached(valid, container_id, network.id()) {
         let message =
             format!("container {} is already attached to network {name}", attachment.name);
         return Err(ApiError::AlreadyExists(message));
@@ -231,7 +242,7 @@ fn validate_attachment(
         return Err(ApiError::Unavailable(format!("network {name} has no subnet yet")));
     }
 
-    let other_networks = accepted
+    let other_networks = valid
         .iter()
         .filter(|other| other.container_id == attachment.container_id)
         .filter_map(|other| view.get::<Network>(other.network_id()));

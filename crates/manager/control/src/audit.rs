@@ -101,39 +101,49 @@ fn attribute_to_worker(
 /// Overwrites the fields of an event that a compromised worker could forge.
 fn attribute_event(worker: &Node, mut event: AuditEvent, now: UnixTime) -> AuditEvent {
     event.node.clear();
-    // Client names never contain `@`, so this value would impersonate another node or its root
-    // user.
+    // A user such as `root@node2` would impersonate the root user of another node. The names of API
+    // clients never contain `@`, so they are kept.
     if event.user.contains('@') {
         event.user.clear();
     }
 
+    // The time must lie between 1970 and now.
     let reported_at = event.timestamp.as_ref().map_or(now, UnixTime::from);
-    event.timestamp = Some(reported_at.clamp(UnixTime::EPOCH, now.max(UnixTime::EPOCH)).into());
+    event.timestamp = Some(reported_at.min(now).max(UnixTime::EPOCH).into());
 
     fill_defaults(worker, event)
 }
 
+/// Returns the matching events of the batches after the request's cursor, oldest first.
 fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsResponse {
-    let since = request.since.as_ref().map_or(UnixTime::from_nanos(i64::MIN), UnixTime::from);
-    let is_match = |event: &&AuditEvent| {
-        event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from) > since
-            && (request.user.is_empty() || event.user == request.user)
-            && event.object.contains(&request.object)
-    };
-
     let mut events = Vec::new();
     let mut dropped = 0;
     let mut cursor = request.after.clone();
     for batch in view.all::<AuditBatch>().filter(|batch| batch.id > request.after) {
         cursor.clone_from(&batch.id);
-        let before = events.len();
-        events.extend(batch.events.iter().filter(is_match).cloned());
-        if events.len() > before {
+
+        let count_before = events.len();
+        events.extend(batch.events.iter().filter(|event| matches(request, event)).cloned());
+        let has_matching_event = events.len() > count_before;
+        if has_matching_event {
             dropped += batch.dropped;
         }
     }
 
     // Events reported by workers arrive slightly later than manager events.
-    events.sort_by_key(|event| event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from));
+    events.sort_by_key(event_time);
     ListAuditEventsResponse { events, dropped, cursor }
+}
+
+/// Returns whether `event` passes the filters of `request`.
+fn matches(request: &ListAuditEventsRequest, event: &AuditEvent) -> bool {
+    let since = request.since.as_ref().map_or(UnixTime::from_nanos(i64::MIN), UnixTime::from);
+
+    event_time(event) > since
+        && (request.user.is_empty() || event.user == request.user)
+        && event.object.contains(&request.object)
+}
+
+fn event_time(event: &AuditEvent) -> UnixTime {
+    event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from)
 }

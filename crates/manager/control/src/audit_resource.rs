@@ -10,9 +10,10 @@ use swarm_rpc::BatchUpdateServicesRequest;
 /// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
 
-/// Returns the name in the spec of a request.
+/// Returns the name in the spec of a request. `annotations` selects that field of the spec.
 pub fn spec_name<T>(spec: Option<&T>, annotations: fn(&T) -> &Option<Annotations>) -> Option<&str> {
-    Some(annotations(spec?).as_ref()?.name.as_str())
+    let annotations = annotations(spec?).as_ref()?;
+    Some(&annotations.name)
 }
 
 /// Describes an object that the request creates.

@@ -1,4 +1,5 @@
-//! Cluster settings and join tokens.
+//! Reads and updates the cluster object, of which a swarm has exactly one. It holds the settings
+//! (its spec), the root CA, the join tokens and the managers' keys.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub const CLUSTER_NAME: &str = "default";
 const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Maximum target manager count. Every write waits for a quorum, so more managers only add latency.
+/// Maximum number of managers that the cluster can be configured to maintain. Every write waits for
+/// a quorum, so more managers only add latency.
 const MAX_TARGET_MANAGERS: u64 = 31;
 
 /// Minimum delay before a manager is replaced. Allows enough time for a host to reboot.
@@ -58,13 +60,17 @@ pub async fn update(
             let id = cluster.id().to_owned();
 
             if let Some(spec) = &request.spec {
-                cluster.spec = Some(canonical_spec(spec, cluster.spec.as_ref())?);
+                cluster.spec = Some(spec_to_store(spec, cluster.spec.as_ref())?);
             }
 
             rotate_join_tokens(&mut cluster, &request)?;
+            // This must follow the new spec, because turning autolock on or off changes the unlock
+            // key.
             keys::rotate(&mut cluster, &request)?;
             if request.rotate_tunnel_secret {
-                tunnel_secret::rotate(&mut cluster, context.clock.system_time(), rand::random());
+                let now = context.clock.system_time();
+                let random_bytes = rand::random();
+                tunnel_secret::rotate(&mut cluster, now, random_bytes);
             }
 
             context.set_expected_version(tx.view(), &mut cluster, request.version);
@@ -74,24 +80,28 @@ pub async fn update(
         .await?;
 
     let after = context.store.view();
-    let warnings = context
-        .write_checks
-        .iter()
-        .flat_map(|check| check.cluster_warnings(&before, &after))
-        .collect();
+    let mut warnings = Vec::new();
+    for check in context.write_checks.iter() {
+        warnings.extend(check.cluster_warnings(&before, &after));
+    }
+
     let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
     Ok(UpdateClusterResponse { cluster, warnings })
 }
 
-/// Returns the spec to store: with canonical HTTP settings, and with the log credentials of
-/// `stored` in place of redacted ones.
-fn canonical_spec(
+/// Converts a requested spec to its stored form.
+fn spec_to_store(
     requested: &ClusterSpec,
     stored: Option<&ClusterSpec>,
 ) -> Result<ClusterSpec, ApiError> {
+    // A client reads the spec, edits it and sends it back. The log credentials were redacted in
+    // what it read, so they are taken from the stored spec.
     let mut spec = log_settings::resolve(requested, stored)?;
 
-    spec.http.take_if(|settings| *settings == HttpSettings::default());
+    // Default HTTP settings are stored as absent.
+    if spec.http == Some(HttpSettings::default()) {
+        spec.http = None;
+    }
     if let Some(settings) = &mut spec.http {
         swarm_spec::route::canonicalize_settings(settings)
             .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
@@ -100,7 +110,7 @@ fn canonical_spec(
 }
 
 fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
-    let name = spec.annotations.as_ref().map_or("", |a| &a.name);
+    let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
     if name != CLUSTER_NAME {
         let message = format!("the swarm's name must be \"{CLUSTER_NAME}\", not \"{name}\"");
         return Err(ApiError::Invalid(message));
@@ -127,13 +137,13 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(message));
     }
 
-    if let Some(after) = spec.manager_replace_after.as_ref().map(to_std)
-        && after < MIN_REPLACE_AFTER
+    if let Some(delay) = spec.manager_replace_after.as_ref().map(to_std)
+        && delay < MIN_REPLACE_AFTER
     {
         return Err(ApiError::Invalid(format!(
             "a manager must be unreachable for at least {} before it is replaced, got {}",
             duration::format(MIN_REPLACE_AFTER),
-            duration::format(after)
+            duration::format(delay)
         )));
     }
 
@@ -156,7 +166,9 @@ fn rotate_join_tokens(
     }
 
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
-    let root = Root::from_pem(&root_ca.certificate_pem, None)
+    // A token identifies the root CA by its certificate, so the private key is not needed.
+    let key_pem = None;
+    let root = Root::from_pem(&root_ca.certificate_pem, key_pem)
         .map_err(|error| ApiError::Internal(error.to_string()))?;
 
     let tokens = root_ca.join_tokens.get_or_insert_default();
@@ -167,9 +179,12 @@ fn rotate_join_tokens(
         tokens.manager = JoinToken::generate(&root, &mut rand::rng()).to_string();
     }
 
-    root_ca.temporary_tokens.retain(|token| match token.role() {
-        NodeRole::Worker => !request.rotate_worker_token,
-        NodeRole::Manager => !request.rotate_manager_token,
+    root_ca.temporary_tokens.retain(|token| {
+        let is_revoked = match token.role() {
+            NodeRole::Worker => request.rotate_worker_token,
+            NodeRole::Manager => request.rotate_manager_token,
+        };
+        !is_revoked
     });
     Ok(())
 }

@@ -44,7 +44,7 @@ pub struct ControlContext {
 }
 
 impl ControlContext {
-    /// Returns a context with the rights of an admin, and without features.
+    /// Returns a context with the rights of an admin, and without the write checks of any feature.
     pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
         Self {
             store,
@@ -68,6 +68,9 @@ impl ControlContext {
         let caller_name = request.extensions().get::<CallerName>();
         let user = caller_name.map(|name| name.0.clone()).unwrap_or_default();
 
+        // A client repeats its request ID when it retries. The store uses `idempotency_key` to
+        // commit the request only once, and image admission uses `retry_key` to recognize the
+        // attempts of a request.
         let mut idempotency_key = None;
         let mut retry_key = None;
         if let Some(id) = validated_request_id(request)? {
@@ -96,7 +99,7 @@ impl ControlContext {
         }
     }
 
-    /// Returns the admission of the images that this request deploys.
+    /// Returns the check that applies the trust policy to the images that this request deploys.
     pub fn admission(&self) -> &dyn ImageAdmission {
         &*self.write_checks.admission
     }

@@ -55,7 +55,8 @@ impl diagnostics_server::Diagnostics for DiagnosticsService {
     }
 }
 
-/// Returns a network ID and node pair for each node attached to the named networks.
+/// Returns a network ID and node pair for each node attached to the named networks, or to any
+/// network if `names` is empty.
 fn probe_targets(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, ApiError> {
     let mut networks: Vec<&Network> = Vec::new();
     for name in names {
@@ -91,7 +92,7 @@ impl DiagnosticsService {
             return Err(ProbeError::NodeDown);
         }
 
-        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+        let addr = node.description.as_ref().map_or("", |description| &description.listen_addr);
         let channel =
             self.credentials.peer_channel(addr, &node.id).map_err(PeerCallError::Channel)?;
         let request = ProbeNetworkRequest { network_id: network_id.to_owned(), refresh };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_access::error::ApiError;
-use swarm_api::id::Id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_raft_store::{View, quorum};
@@ -73,9 +73,8 @@ fn node_fit(view: &View, fit: swarm_scheduler::NodeFit) -> NodeFit {
 fn explained_tasks(view: &View, service_id: &Id<Service>) -> Vec<Task> {
     let current = current_tasks(view, service_id);
     let replacements = view.tasks_by_service(service_id).filter(|task| {
-        task.should_run()
-            && task.state() == TaskState::Pending
-            && current.get(&task.slot_name()).is_some_and(|other| other.id != task.id)
+        let is_waiting = task.should_run() && task.state() == TaskState::Pending;
+        is_waiting && current.get(&task.slot_name()).is_some_and(|current| current.id != task.id)
     });
     current.values().copied().chain(replacements).cloned().collect()
 }
@@ -109,7 +108,7 @@ pub async fn simulate(
     let ApplyResult { affected, stack } =
         apply(&simulated, require_change(request.change)?).await?;
 
-    // The result of a stack contains its warnings.
+    // For a stack, the warnings are already part of `stack`.
     let warnings = match stack {
         Some(_) => Vec::new(),
         None => trust_warnings(&simulated.store.view(), &affected),
@@ -119,9 +118,9 @@ pub async fn simulate(
     }
 
     if let Affected::Node(id) = &affected
-        && !has_quorum_without(&before, Id::new(id))
+        && !has_quorum_without(&before, id)
     {
-        return Ok(quorum_loss_response(&before, Id::new(id)));
+        return Ok(quorum_loss_response(&before, id));
     }
 
     // Acquiring fails only if the semaphore is closed, which never happens.
@@ -148,9 +147,9 @@ pub async fn simulate(
     let after = simulated.store.view();
     let mut response = compare_slots(&before, &after, &affected);
     if let Affected::Services(ids) = &affected {
-        response
-            .slots
-            .extend(ids.iter().filter_map(|id| no_tasks_slot(&before, &after, Id::new(id), now)));
+        for id in ids {
+            response.slots.extend(no_tasks_slot(&before, &after, id, now));
+        }
     }
     response.incomplete = !converged;
     Ok(SimulateChangeResponse { stack, warnings, ..response })
@@ -158,7 +157,7 @@ pub async fn simulate(
 
 fn trust_warnings(view: &View, affected: &Affected) -> Vec<String> {
     let Affected::Services(ids) = affected else { return Vec::new() };
-    let services = ids.iter().filter_map(|id| view.get::<Service>(Id::new(id)));
+    let services = ids.iter().filter_map(|id| view.get::<Service>(id));
     services.flat_map(|service| crate::service::warnings::trust_violations(view, service)).collect()
 }
 
@@ -193,20 +192,20 @@ fn quorum_loss_response(view: &View, node_id: &Id<Node>) -> SimulateChangeRespon
 /// Compares the tasks in each affected slot before and after the change.
 fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateChangeResponse {
     let mut response = SimulateChangeResponse::default();
-    let services: Vec<String> = match affected {
+    let service_ids: Vec<IdBuf<Service>> = match affected {
         Affected::Services(ids) => with_moved_services(before, after, ids),
-        Affected::Node(id) => {
+        Affected::Node(node_id) => {
             let mut ids: Vec<_> =
-                before.tasks_by_node(Id::new(id)).map(|t| t.service_id.clone()).collect();
+                before.tasks_by_node(node_id).map(|task| task.service_id().to_owned()).collect();
             ids.sort();
             ids.dedup();
             ids
         }
     };
 
-    for service in &services {
-        let old_tasks = live_tasks(before, Id::new(service));
-        let new_tasks = live_tasks(after, Id::new(service));
+    for service_id in &service_ids {
+        let old_tasks = live_tasks(before, service_id);
+        let new_tasks = live_tasks(after, service_id);
         let names: BTreeSet<&String> = old_tasks.keys().chain(new_tasks.keys()).collect();
 
         for name in names {
@@ -214,7 +213,7 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
             let new = new_tasks.get(name).copied();
             let is_affected = match affected {
                 Affected::Services(_) => true,
-                Affected::Node(id) => old.is_some_and(|task| task.node_id == *id),
+                Affected::Node(id) => old.is_some_and(|task| task.node_id == id.as_str()),
             };
             if !is_affected {
                 continue;
@@ -230,8 +229,8 @@ fn compare_slots(before: &View, after: &View, affected: &Affected) -> SimulateCh
 }
 
 /// Returns `ids`, followed by the other services whose tasks move because they share a volume.
-fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<String> {
-    let mut others: BTreeSet<&String> = BTreeSet::new();
+fn with_moved_services(before: &View, after: &View, ids: &[IdBuf<Service>]) -> Vec<IdBuf<Service>> {
+    let mut others: BTreeSet<IdBuf<Service>> = BTreeSet::new();
 
     for change in after.changes_since::<Volume>(before) {
         let (Some(old), Some(new)) = change else { continue };
@@ -242,13 +241,14 @@ fn with_moved_services(before: &View, after: &View, ids: &[String]) -> Vec<Strin
 
         for task in before.tasks_by_node(source).filter(|task| is_live(task)) {
             let uses_volume = task.volumes.iter().any(|binding| binding.volume_id == old.id);
-            if uses_volume && !ids.contains(&task.service_id) {
-                others.insert(&task.service_id);
+            let service_id = task.service_id().to_owned();
+            if uses_volume && !ids.contains(&service_id) {
+                others.insert(service_id);
             }
         }
     }
 
-    ids.iter().chain(others).cloned().collect()
+    ids.iter().cloned().chain(others).collect()
 }
 
 /// Returns a placeholder slot that explains why a service has no tasks. Returns `None` if it has
@@ -290,7 +290,8 @@ fn diff_slot(
     };
 
     let is_same_task = old.is_some_and(|old| old.id == new.id);
-    if new.node_id.is_empty() || new.state() < TaskState::Assigned {
+    if new.node_id().is_none() || new.state() < TaskState::Assigned {
+        // The scheduler found no node, and the status says why.
         slot.reason = new.status.as_ref().map(|status| status.message.clone()).unwrap_or_default();
     } else if is_same_task && new.is_terminal() {
         // A completed job task is not rescheduled, even if its node is down.
@@ -328,7 +329,10 @@ fn current_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<Strin
         })
         .collect();
 
-    // If two tasks share a slot name, the later one in this order wins.
-    tasks.sort_by_key(|t| (is_live(t), t.state() == TaskState::Running, t.created_index()));
+    // If a slot has several tasks, prefer a live one, then a running one, then the newest. The
+    // preferred task sorts last, so it overwrites the others in the map.
+    tasks.sort_by_key(|task| {
+        (is_live(task), task.state() == TaskState::Running, task.created_index())
+    });
     tasks.into_iter().map(|task| (task.slot_name(), task)).collect()
 }

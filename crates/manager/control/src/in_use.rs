@@ -9,8 +9,9 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
-/// Returns the names of the `current` services, plus updating services that could roll back to a
-/// spec for which `uses_object` is true.
+/// Returns the names of the services that need an object: `current`, whose specs use it now, and
+/// the services that would use it again if their running update were rolled back. `uses_object`
+/// tests a spec.
 pub fn service_names<'a>(
     current: impl Iterator<Item = &'a Service>,
     view: &'a View,
@@ -34,12 +35,12 @@ pub fn route_secrets<'a>(view: &'a View, routes: &'a [HttpRoute]) -> impl Iterat
     names.filter_map(|name| view.by_name::<Secret>(name)).map(|secret| secret.id.as_str())
 }
 
-/// Returns the name of each secret that a followed stack uses for its repository or webhook, with
-/// the name of the stack.
+/// Returns `(secret name, stack name)` for each secret with which a stack accesses the Git
+/// repository that it follows, or authenticates its webhook.
 pub fn follow_secrets(view: &View) -> impl Iterator<Item = (&str, &str)> {
     view.all::<Stack>().flat_map(|stack| {
-        let spec = stack.follow.iter().filter_map(|follow| follow.spec.as_ref());
-        spec.flat_map(|spec| spec.secret_names()).map(move |secret| (secret, stack.name()))
+        let specs = stack.follow.iter().filter_map(|follow| follow.spec.as_ref());
+        specs.flat_map(|spec| spec.secret_names()).map(move |secret| (secret, stack.name()))
     })
 }
 
@@ -57,6 +58,7 @@ pub fn connected_tasks<'v>(
     })
 }
 
+/// Returns whether `network connect` has added the attachment, and it is not being disconnected.
 fn is_connected(attachment: &NetworkAttachment, network_id: &Id<Network>) -> bool {
     attachment.dynamic && !attachment.detaching && attachment.network_id() == network_id
 }

@@ -15,8 +15,8 @@ use crate::operator::quota;
 use crate::status::task_counts;
 use swarm_orchestrator::volume::unavailable_reason;
 
-/// Maximum number of services, and of volumes, with individual metrics, selected by name. Bounds
-/// label cardinality.
+/// Maximum number of services that have individual metrics, which bounds the label cardinality.
+/// The first ones by name are selected. The same limit applies to volumes.
 pub const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.
@@ -86,7 +86,7 @@ pub struct RaftMetrics {
 }
 
 impl Metrics {
-    /// Collects metrics from `view`. `usage` is keyed by service ID.
+    /// Collects metrics from `view`. The caller fills in `problems` and `controllers`.
     pub fn collect(
         view: &View,
         usage: &BTreeMap<IdBuf<Service>, UsageSample>,

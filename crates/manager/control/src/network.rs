@@ -24,6 +24,9 @@ const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation
 /// headers.
 const MAX_PACKET_SIZE: u32 = 65_535;
+/// Smallest MTUs in bytes that IPv4 (RFC 791) and IPv6 (RFC 8200) require.
+const MIN_IPV4_MTU: u32 = 576;
+const MIN_IPV6_MTU: u32 = 1280;
 
 /// Creates a network. The response warns about overlapping subnets and options without effect.
 pub async fn create(
@@ -132,9 +135,11 @@ pub async fn usage(
         network_ids.insert(view.resolve::<Network>(network)?.id.clone());
     }
 
-    let mut usage =
-        swarm_orchestrator::address_usage(&view, service.map(|s| (s, request.replicas)));
-    usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
+    let planned_scale = service.map(|service| (service, request.replicas));
+    let mut usage = swarm_orchestrator::address_usage(&view, planned_scale);
+    if !network_ids.is_empty() {
+        usage.networks.retain(|network| network_ids.contains(&network.network_id));
+    }
     Ok(GetAddressUsageResponse { networks: usage.networks, pools: usage.pools })
 }
 
@@ -191,9 +196,9 @@ pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError>
 
 fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
     if network.is_ingress() {
-        let dependent = view
-            .all::<Service>()
-            .find(|s| s.is_proxied() || s.reserved_ports().any(PortConfig::is_ingress));
+        let dependent = view.all::<Service>().find(|service| {
+            service.is_proxied() || service.reserved_ports().any(PortConfig::is_ingress)
+        });
         return match dependent {
             None => Ok(()),
             Some(service) => Err(ApiError::Conflict(format!(
@@ -203,7 +208,8 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
         };
     }
 
-    let uses_network = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
+    let uses_network =
+        |spec: &ServiceSpec| spec.networks().iter().any(|config| config.target == network.id);
     let service_names =
         in_use::service_names(view.services_using_network(network.id()), view, uses_network);
     if !service_names.is_empty() {
@@ -311,9 +317,9 @@ fn ignored_option_warnings(network: &Network) -> Vec<String> {
         .collect()
 }
 
-/// Validates the MTU. The minimum is 576 bytes for IPv4 and 1,280 bytes for IPv6.
+/// Validates the MTU, which must leave space in a packet for the encapsulation headers.
 fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError> {
-    let min = if spec.ipv6 { 1280 } else { 576 };
+    let min = if spec.ipv6 { MIN_IPV6_MTU } else { MIN_IPV4_MTU };
     let (_, overhead) = spec.encapsulation();
     let max = MAX_PACKET_SIZE - overhead;
 
@@ -330,8 +336,8 @@ pub fn configured_mtu(spec: &NetworkSpec) -> Option<u32> {
     spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION))?.parse().ok()
 }
 
-/// Rejects an MTU that no node's underlay can carry. The check is skipped if any node has not
-/// reported its MTU.
+/// Rejects an MTU that is too large for the host network (the underlay) of every node. The check is
+/// skipped if any node has not reported its MTU.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let Some(mtu) = configured_mtu(&spec) else { return Ok(()) };

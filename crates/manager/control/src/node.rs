@@ -23,8 +23,8 @@ use swarm_rpc::prelude::*;
 use crate::context::ControlContext;
 use crate::filter;
 
-/// Clock skew allowance added to the certificate validity before a removed node's revocation
-/// expires.
+/// Time for which a removed node stays revoked after its certificate must have expired. Allows for
+/// clock skew.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub async fn list(
@@ -82,13 +82,15 @@ pub async fn update(
             let mut node = tx.view().resolve::<Node>(&request.node_id)?.clone();
             let id = node.id().to_owned();
 
-            let was_manager =
+            // The actual role lags behind the desired role during a promotion or demotion. In both
+            // cases, the node counts as a manager.
+            let is_manager =
                 node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager;
-            if was_manager && spec.desired_role() == NodeRole::Worker {
+            if is_manager && spec.desired_role() == NodeRole::Worker {
                 check_removal(&members, &id, &desired_workers(tx.view()))?;
                 check_not_last_manager(tx.view(), &id)?;
             }
-            if !was_manager && spec.desired_role() == NodeRole::Manager {
+            if !is_manager && spec.desired_role() == NodeRole::Manager {
                 check_promotable(&node)?;
             }
 
@@ -144,8 +146,9 @@ pub async fn remove(
     context
         .write_idempotent(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
-            check_removable(&node, &members, request.force)?;
+            check_not_manager(&node, &members)?;
             if !request.force {
+                check_not_ready(&node)?;
                 check_has_no_volumes(tx.view(), &node)?;
             }
 
@@ -166,48 +169,54 @@ fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, 
         return Ok(node);
     }
 
-    let mut down = view.all::<Node>().filter(|n| n.hostname() == reference && n.is_down());
-    match (down.next(), down.next()) {
-        (Some(only), None) => Ok(only),
+    let down: Vec<&Node> = view
+        .all::<Node>()
+        .filter(|other| other.hostname() == reference && other.is_down())
+        .collect();
+    match down[..] {
+        [only] => Ok(only),
         _ => Ok(node),
     }
 }
 
-fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<(), ApiError> {
-    let member = members.iter().find(|m| m.member.node_id == node.id());
-    if member.is_some()
+/// Rejects the removal of a node that is a manager, is becoming one, or is still a Raft member.
+fn check_not_manager(node: &Node, members: &[MemberState]) -> Result<(), ApiError> {
+    let raft_state = members.iter().find(|state| state.member.node_id == node.id());
+    let is_manager = raft_state.is_some()
         || node.desired_role() == NodeRole::Manager
-        || node.role() == NodeRole::Manager
-    {
-        // Removing a non-voter does not affect quorum.
-        let effect = match member {
-            Some(member) if member.is_voter => {
-                format!(" ({})", describe_removal(members, node.id()))
-            }
-            _ => String::new(),
-        };
-        let id = &node.id;
-        return Err(ApiError::Conflict(match node.desired_role() {
-            NodeRole::Worker => format!(
-                "node {id} is being demoted and can be removed afterwards: try again in a \
-                 moment{effect}"
-            ),
-            NodeRole::Manager => format!(
-                "node {id} is a cluster manager and is a member of the raft cluster. It must be \
-                 demoted to worker before removal: 'swarmctl node demote {}'{effect}",
-                node.hostname()
-            ),
-        }));
+        || node.role() == NodeRole::Manager;
+    if !is_manager {
+        return Ok(());
     }
 
-    if node.is_ready() && !force {
-        Err(ApiError::Conflict(format!(
+    // Removing a non-voter does not affect quorum.
+    let effect = match raft_state {
+        Some(state) if state.is_voter => format!(" ({})", describe_removal(members, node.id())),
+        _ => String::new(),
+    };
+
+    let id = &node.id;
+    Err(ApiError::Conflict(match node.desired_role() {
+        NodeRole::Worker => format!(
+            "node {id} is being demoted and can be removed afterwards: try again in a \
+             moment{effect}"
+        ),
+        NodeRole::Manager => format!(
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be \
+             demoted to worker before removal: 'swarmctl node demote {}'{effect}",
+            node.hostname()
+        ),
+    }))
+}
+
+fn check_not_ready(node: &Node) -> Result<(), ApiError> {
+    if node.is_ready() {
+        return Err(ApiError::Conflict(format!(
             "node {} is not down and can't be removed; stop it first, or use --force",
             node.id
-        )))
-    } else {
-        Ok(())
+        )));
     }
+    Ok(())
 }
 
 /// Rejects the removal of a node with the current copy of a volume, because a removed node cannot
@@ -237,10 +246,11 @@ fn revoke_certificate(
     now: std::time::SystemTime,
 ) -> Result<(), ApiError> {
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
-    let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
-    let until = timestamp(now + to_std_or(expiry, DEFAULT_CERT_VALIDITY) + REVOCATION_MARGIN);
+    let configured_validity = cluster.spec.as_ref().and_then(|spec| spec.node_cert_expiry.as_ref());
+    let validity = to_std_or(configured_validity, DEFAULT_CERT_VALIDITY);
+    let until = timestamp(now + validity + REVOCATION_MARGIN);
 
-    let now = UnixTime::from(&timestamp(now));
+    let now = UnixTime::from(now);
     cluster.removed_nodes.retain(|removed| {
         removed.revoked_until.as_ref().is_none_or(|end| UnixTime::from(end) > now)
     });
@@ -262,7 +272,7 @@ fn orphan_tasks(
 ) -> Result<(), ApiError> {
     let tasks: Vec<Task> = tx.view().tasks_by_node(node_id).cloned().collect();
     let mut budget = CommitBudget::new();
-    for mut task in tasks.into_iter().filter(|t| !t.is_terminal()) {
+    for mut task in tasks.into_iter().filter(|task| !task.is_terminal()) {
         if !budget.try_reserve(task.encoded_len()) {
             return Ok(());
         }

@@ -53,13 +53,16 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let client = calling_client(&self.store.view(), &request)?;
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
+
+        // The connection's memory is charged to the caller's account, on this manager and on the
+        // node.
         let account = swarm_budget::current();
         let reservation = swarm_budget::reserve(CONNECTION_BYTES)?;
 
         // The first chunk names the target node.
         let mut inbound = request.into_inner();
         let first = inbound.message().await?.unwrap_or_default();
-        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
+        self.try_read_barrier().await;
         let node =
             self.store.view().resolve::<Node>(&first.node).cloned().map_err(ApiError::from)?;
         let hostname = node.hostname().to_owned();
@@ -68,17 +71,19 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         }
 
         tracing::debug!(node = node.id, ?caller, "proxying connection to node engine");
-        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
+        let addr = node.description.as_ref().map_or("", |description| &description.listen_addr);
         let channel = self
             .credentials
             .peer_channel(addr, &node.id)
             .map_err(|error| ApiError::Internal(error.to_string()))?;
 
+        // Forward the client's data, without the name of the node.
         let first = EngineChunk { data: first.data, ..EngineChunk::default() };
         let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
-            // An aborted client stream must not appear as a clean half-close. The whole call is
-            // canceled instead, which notifies the node.
+            // If the client's stream fails and this one ended, the node would see a regular end of
+            // input. This stream stalls instead, until the cancellation of the whole call reaches
+            // the node.
             Err(_) => Either::Right(future::pending()),
         });
         let mut outbound = Request::new(stream::iter([first]).chain(remaining));
@@ -114,7 +119,7 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
     ) -> Result<Response<TaskContainer>, Status> {
         let FindTaskContainerRequest { reference, container_only } = request.into_inner();
         if !container_only {
-            let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
+            self.try_read_barrier().await;
         }
 
         let view = self.store.view();
@@ -124,6 +129,14 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             resolve_task(&view, &reference)?
         };
         Ok(Response::new(locate_container(&view, task)?))
+    }
+}
+
+impl EngineProxyService {
+    /// Waits until the store is up to date, but continues with the local state if that fails or
+    /// takes longer than [`READ_BARRIER_TIMEOUT`].
+    async fn try_read_barrier(&self) {
+        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
     }
 }
 
@@ -188,14 +201,15 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
         container.is_some_and(|container| container.container_id.starts_with(id))
     });
 
-    match (tasks.next(), tasks.next()) {
-        (Some(first), Some(second)) => Err(ApiError::Invalid(format!(
+    let Some(first) = tasks.next() else { return Ok(None) };
+    if let Some(second) = tasks.next() {
+        return Err(ApiError::Invalid(format!(
             "container ID {id} is ambiguous: use a container name, such as {} or {}",
             first.full_name(),
             second.full_name()
-        ))),
-        (task, _) => Ok(task),
+        )));
     }
+    Ok(Some(first))
 }
 
 /// Returns the service's only running task, or its latest task if none is running. Fails if several
@@ -210,6 +224,7 @@ fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiErr
     match running.as_slice() {
         &[task] => Ok(task),
         [] => {
+            // A task that is about to start is preferred to those that have stopped.
             let newest = view
                 .tasks_by_service(service.id())
                 .max_by_key(|task| (task.should_run(), task.created_index()));
@@ -238,9 +253,9 @@ fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiErr
 fn no_container_message(view: &View, task: &Task) -> String {
     let state = task.state().as_str_name().to_lowercase();
     let status = task.status.clone().unwrap_or_default();
-    let reason = if status.err.is_empty() { status.message } else { status.err };
+    let detail = if status.err.is_empty() { status.message } else { status.err };
     let reason =
-        if reason.is_empty() || reason == state { String::new() } else { format!(" ({reason})") };
+        if detail.is_empty() || detail == state { String::new() } else { format!(" ({detail})") };
 
     let location = match task.node_id() {
         None => String::new(),

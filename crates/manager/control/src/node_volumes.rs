@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use swarm_api::id::Id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::{Node, Volume};
 use swarm_raft_store::{Store, Transaction};
@@ -50,8 +50,8 @@ pub struct NodeVolumesService {
     store: Store,
     managers: Managers,
     clock: Clock,
-    /// Limiters of the nodes that caused a write recently, by node ID.
-    limiters: Mutex<HashMap<String, RateLimiter<SystemTime>>>,
+    /// Limiters of the nodes that caused a write recently.
+    limiters: Mutex<HashMap<IdBuf<Node>, RateLimiter<SystemTime>>>,
     searches: Arc<Semaphore>,
 }
 
@@ -75,13 +75,16 @@ impl NodeVolumesService {
         check_count("copies", request.copies.len(), MAX_ENTRIES)?;
         check_count("operations", request.operations.len(), MAX_ENTRIES)?;
 
-        // The transaction may run more than once, but counts as one write.
-        let mut permit = None;
-        let mut acquire = || *permit.get_or_insert_with(|| self.try_acquire(node_id));
+        // A report counts as one write, although it has many changes and its transaction may run
+        // more than once. The limiter is therefore asked only the first time, and its answer is
+        // reused.
+        let mut answer = None;
+        let mut is_within_rate_limit = || *answer.get_or_insert_with(|| self.try_acquire(node_id));
+
         let now = self.clock.now();
         let outcome = self
             .store
-            .transact(now, |tx| apply_report(tx, node_id, request, now, &mut acquire))
+            .transact(now, |tx| apply_report(tx, node_id, request, now, &mut is_within_rate_limit))
             .await?;
 
         match outcome {
@@ -92,6 +95,7 @@ impl NodeVolumesService {
         }
     }
 
+    /// Counts one write against the node's rate limit. Returns false if the limit is reached.
     fn try_acquire(&self, node_id: &Id<Node>) -> bool {
         let now = self.clock.system_time();
         let mut limiters = self.limiters.lock();
@@ -100,7 +104,7 @@ impl NodeVolumesService {
         if limiters.len() == limiters.capacity() {
             limiters.retain(|_, limiter| !limiter.is_idle(now));
         }
-        limiters.entry(node_id.into()).or_default().try_acquire(WRITE_RATE, now)
+        limiters.entry(node_id.to_owned()).or_default().try_acquire(WRITE_RATE, now)
     }
 
     /// Removes a volume whose current copy is on the node. Succeeds if it was already removed.

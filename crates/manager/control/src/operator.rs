@@ -3,6 +3,10 @@
 //! quotas.
 //!
 //! The checks inspect a transaction's writes, so they apply to every RPC.
+//!
+//! An *operator* is an API client that may deploy but is not an admin. A stack that follows a Git
+//! repository is deployed by a built-in operator, its *controller*. A *grant* is an admin's
+//! permission to use a setting that operators otherwise may not use, such as host access.
 
 use std::cell::OnceCell;
 
@@ -34,7 +38,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
         quota::check(tx)?;
     }
 
-    // These checks also protect admins from names that an operator claimed earlier.
+    // These checks apply to admins too, whose new names may conflict with those of an operator.
     ownership::check_new_stacks(tx)?;
     dns_scope::check_conflicts(tx)
 }
@@ -98,7 +102,8 @@ fn admin_only(client: &ApiClient, reason: &str) -> ApiError {
     ApiError::Denied(format!("{reason}: this requires an admin, and client {name} is an operator"))
 }
 
-/// Like [`admin_only`], but tells the user of a followed stack which grant its repository needs.
+/// Like [`admin_only`]. If `client` is the controller of a stack, the error also explains how an
+/// admin can give it the grant.
 fn missing_grant(client: &ApiClient, kind: GrantKind, reason: &str) -> ApiError {
     if gitops::controlled_stack(&client.id).is_none() {
         return admin_only(client, reason);
@@ -165,7 +170,7 @@ impl<'a> OperatorAuthorizer<'a> {
         }
 
         for (before, after) in tx.changes::<Stack>() {
-            for stack in before.into_iter().chain(after) {
+            for stack in [before, after].into_iter().flatten() {
                 check_access(self.client, stack)?;
             }
         }
@@ -186,7 +191,9 @@ impl<'a> OperatorAuthorizer<'a> {
         if self.client.has_grant(GrantKind::HostAccess) {
             return self.check_ownership(before, after);
         }
-        self.check_object(before, after, |n| grant::restricted_network_setting(n.spec.as_ref()?))
+        self.check_object(before, after, |network| {
+            grant::restricted_network_setting(network.spec.as_ref()?)
+        })
     }
 
     /// Checks a write to an object. `restricted_setting` returns the object's first admin-only
@@ -199,7 +206,7 @@ impl<'a> OperatorAuthorizer<'a> {
     ) -> Result<(), ApiError> {
         self.check_ownership(before, after)?;
 
-        for object in before.into_iter().chain(after) {
+        for object in [before, after].into_iter().flatten() {
             if let Some(setting) = restricted_setting(object) {
                 let reason = format!("{} {} has {setting}", T::NOUN, object.name());
                 return Err(admin_only(self.client, &reason));
@@ -215,7 +222,7 @@ impl<'a> OperatorAuthorizer<'a> {
         before: Option<&T>,
         after: Option<&T>,
     ) -> Result<(), ApiError> {
-        for object in before.into_iter().chain(after) {
+        for object in [before, after].into_iter().flatten() {
             check_access(self.client, object)?;
         }
 

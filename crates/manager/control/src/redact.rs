@@ -9,6 +9,7 @@ use swarm_spec::log_driver;
 use swarm_spec::volume::policy::BEFORE_LABEL;
 use swarm_spec::volume_credentials::{REDACTED, redact_service, redact_task};
 
+/// Returns whether the caller is an API client other than an admin.
 fn is_restricted(client: Option<&ApiClient>) -> bool {
     client.is_some_and(|client| client.role() != ClientRole::Admin)
 }
@@ -78,8 +79,8 @@ pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
     NotificationTarget { endpoint: None, known_events: Vec::new(), ..target.clone() }
 }
 
-/// Removes the private keys and challenge responses of a certificate, and a failure that has no
-/// effect.
+/// Removes the private keys and challenge responses of a certificate. Its failure is kept only if
+/// it is still active.
 pub fn certificate(certificate: &Certificate) -> Certificate {
     let failure = certificate.active_failure().cloned();
     let mut certificate = Certificate { failure, ..certificate.clone() };
@@ -113,8 +114,12 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
         }
     }
 
-    let cache_auths = cluster.registry_caches.iter_mut().flat_map(|cache| &mut cache.auth);
-    for auth in cluster.registry.iter_mut().flat_map(|r| &mut r.auth).chain(cache_auths) {
+    if let Some(registry) = &mut cluster.registry
+        && let Some(auth) = &mut registry.auth
+    {
+        auth.password.clear();
+    }
+    for auth in cluster.registry_caches.iter_mut().flat_map(|cache| &mut cache.auth) {
         auth.password.clear();
     }
 

@@ -51,6 +51,7 @@ macro_rules! control_service {
             })*
         }
 
+        // `stringify!` yields an empty string if the RPC has no `audit` clause.
         $(const _: () = assert!(
             swarm_rpc::$module::is_audited::$call != stringify!($($describe)?).is_empty(),
             concat!(stringify!($call), " must have `audit` if and only if its effect is AUDITED"),

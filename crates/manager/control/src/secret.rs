@@ -18,7 +18,7 @@ pub async fn create(
     let mut spec = request.spec;
     if let Some(spec) = &mut spec {
         let stack = stack::namespace(spec.annotations.as_ref()).to_owned();
-        sops::decrypt(context, &stack, vec![(spec, "")]).await?;
+        sops::decrypt_secret(context, &stack, spec).await?;
     }
 
     let secret =
@@ -51,6 +51,7 @@ pub async fn get(
     Ok(GetSecretResponse { secret: Some(redact::secret(secret)) })
 }
 
+/// Replaces the labels of a secret. Its data is changed with [`update_data`].
 pub async fn update(
     context: &ControlContext,
     request: UpdateSecretRequest,
@@ -61,17 +62,21 @@ pub async fn update(
     Ok(UpdateSecretResponse { secret: Some(redact::secret(secret)) })
 }
 
+/// Stores new data under the name of a secret, and updates the services that use it.
 pub async fn update_data(
     context: &ControlContext,
     request: UpdateSecretDataRequest,
 ) -> Result<UpdateDataResponse, ApiError> {
-    let UpdateSecretDataRequest { secret, data, sops: source } = request;
+    let UpdateSecretDataRequest { secret: reference, data, sops: sops_source } = request;
     let view = context.view().await?;
-    let stack = stack_name(crate::stack::current_version::<Secret>(&view, &secret)?);
+    let current = crate::stack::current_version::<Secret>(&view, &reference)?;
+    let stack = stack_name(current);
 
-    let mut spec = SecretSpec { data, sops: source, ..SecretSpec::default() };
-    sops::decrypt(context, stack, vec![(&mut spec, "")]).await?;
-    crate::stack::update_data::<Secret>(context, &secret, stack, &spec.data).await
+    // The stack of the secret determines which keys may decrypt the data.
+    let mut spec = SecretSpec { data, sops: sops_source, ..SecretSpec::default() };
+    sops::decrypt_secret(context, stack, &mut spec).await?;
+
+    crate::stack::update_data::<Secret>(context, &reference, stack, &spec.data).await
 }
 
 pub async fn remove(

@@ -22,7 +22,8 @@ pub trait SecretOrConfig: Updatable {
     /// Returns the driver that expands the data for each task, or an empty string if the data is
     /// not a template.
     fn template_driver(&self) -> &str;
-    /// Returns the name of which the object is a version, or an empty string.
+    /// Returns the original name if this is a renamed version, such as `key` for `key-2` or
+    /// `key.old`. Otherwise returns an empty string.
     fn version_of(&self) -> &str;
     /// Returns a copy with the labels of `desired`. If other fields differ, returns their names as
     /// the error.
@@ -64,6 +65,7 @@ macro_rules! secret_or_config {
                     }
                 }
 
+                // Apply the new labels. Any difference that remains is in an immutable field.
                 let current = spec.annotations.get_or_insert_default();
                 let requested = desired.annotations.get_or_insert_default();
                 current.labels.clone_from(&requested.labels);
@@ -145,13 +147,17 @@ pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
         )));
     }
 
-    let problem = match new.template_driver() {
-        "" => return Ok(()),
-        template::DRIVER => match template::check_data(data) {
-            Ok(()) => return Ok(()),
-            Err(error) => format!("invalid template: {error}"),
-        },
-        other => format!("unknown template driver {other}: expected {}", template::DRIVER),
+    let driver = new.template_driver();
+    if driver.is_empty() {
+        return Ok(());
+    }
+
+    let problem = if driver != template::DRIVER {
+        format!("unknown template driver {driver}: expected {}", template::DRIVER)
+    } else if let Err(error) = template::check_data(data) {
+        format!("invalid template: {error}")
+    } else {
+        return Ok(());
     };
     Err(ApiError::Invalid(format!("{} {}: {problem}", T::NOUN, annotations.name)))
 }
@@ -159,17 +165,17 @@ pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
 /// Replaces the labels. All other fields are immutable.
 pub async fn update<T: SecretOrConfig>(
     context: &ControlContext,
-    id: &str,
+    reference: &str,
     version: Option<Version>,
     desired: Option<T>,
 ) -> Result<T, ApiError> {
     let Some(desired) = desired else {
-        return Err(ApiError::Invalid(format!("{} {id}: spec must be provided", T::NOUN)));
+        return Err(ApiError::Invalid(format!("{} {reference}: spec must be provided", T::NOUN)));
     };
 
     context
-        .update_object(id, |tx| {
-            let stored = tx.view().resolve::<T>(id)?;
+        .update_object(reference, |tx| {
+            let stored = tx.view().resolve::<T>(reference)?;
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::id::Id;
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_orchestrator::{job, revision};
@@ -74,19 +74,19 @@ pub async fn batch_update(
             for service in &new_services {
                 create_one(context, tx, service.clone(), now)?;
                 limiter.add(tx.view(), service.id())?;
-                ids.push(service.id.clone());
+                ids.push(service.id().to_owned());
             }
             for update in &updates {
                 let id = update.execute(context, tx, now)?;
-                limiter.add(tx.view(), Id::new(&id))?;
+                limiter.add(tx.view(), &id)?;
                 ids.push(id);
             }
 
             for id in &ids {
-                ports::check_conflicts(&before, tx.view(), Id::new(id))?;
+                ports::check_conflicts(&before, tx.view(), id)?;
             }
             for id in &ids {
-                addresses::check(&before, tx.view(), Id::new(id))?;
+                addresses::check(&before, tx.view(), id)?;
             }
             Ok(ids)
         })
@@ -94,11 +94,15 @@ pub async fn batch_update(
 
     // If an earlier attempt of this request has committed the change, the transaction did not run,
     // and the services are found by the references in the request.
-    let references = written_ids.unwrap_or_else(|| {
-        let created = new_services.iter().map(|service| service.id.clone());
-        let updated = updates.iter().map(|update| update.request.service_id.clone());
-        created.chain(updated).collect()
-    });
+    let references: Vec<String> = match written_ids {
+        Some(ids) => ids.into_iter().map(String::from).collect(),
+        None => {
+            let created = new_services.iter().map(|service| service.id.clone());
+            let updated = updates.iter().map(|update| update.request.service_id.clone());
+            created.chain(updated).collect()
+        }
+    };
+
     let view = context.store.view();
     let mut services = Vec::new();
     for reference in &references {
@@ -149,13 +153,16 @@ fn prepare_spec(
     stored: Option<&Service>,
     spec: ServiceSpec,
 ) -> Result<ServiceSpec, ApiError> {
-    // The checks of grants and ownership assume a well-formed spec.
+    // An operator may not submit a spec that nodes would reject, because the checks of grants and
+    // ownership assume a well-formed spec.
     if restricted_client(context.client.as_ref()).is_some() {
         validate::runnable(&spec)?;
     }
 
     let mut spec = resolve::service(view, spec)?;
     resolve::check_variables(context.client.as_ref(), view, &spec)?;
+
+    // Once the images have been verified, their tags are replaced with the verified digests.
     if context.admission().has_evidence() && admission::is_required(stored, &spec) {
         context.admission().pin(&mut spec);
     }
@@ -171,13 +178,16 @@ fn create_one(
     mut service: Service,
     now: UnixTime,
 ) -> Result<(), ApiError> {
+    let stored = None;
     let requested = service.spec.take().unwrap_or_default();
-    service.spec = Some(prepare_spec(context, tx.view(), None, requested)?);
-    dns_scope::update_scope(context.client.as_ref(), None, &mut service);
-    image_access::update_records(context, tx.view(), &mut service, false)?;
+    service.spec = Some(prepare_spec(context, tx.view(), stored, requested)?);
+    dns_scope::update_scope(context.client.as_ref(), stored, &mut service);
+
+    let is_rollback = false;
+    image_access::update_records(context, tx.view(), &mut service, is_rollback)?;
 
     if service.is_job() && service.schedule().is_none() {
-        job::start_run(&mut service, now, "");
+        start_job_run(&mut service, now);
     }
 
     check_service(context, tx.view(), &mut service)?;
@@ -317,14 +327,14 @@ impl ServiceUpdate {
         context: &ControlContext,
         tx: &mut Transaction,
         now: UnixTime,
-    ) -> Result<String, ApiError> {
+    ) -> Result<IdBuf<Service>, ApiError> {
         let mut stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
-        let id = stored.id.clone();
-        let auth = &self.request.registry_auth;
+        let id = stored.id().to_owned();
+        let new_auth = &self.request.registry_auth;
 
         let mut changed = match self.desired_spec(context, tx.view(), &stored)? {
             // New credentials with an unchanged spec do not replace tasks or create a revision.
-            Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
+            Some(spec) if new_auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
                 // Resume a paused update, which may have failed because of missing credentials.
                 if stored.is_update_paused() {
                     stored.update_status = None;
@@ -335,9 +345,15 @@ impl ServiceUpdate {
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
 
-        image_access::update_records(context, tx.view(), &mut changed, self.spec.is_none())?;
-        changed.registry_auth = auth.clone().or(changed.registry_auth);
-        dns_scope::update_scope(context.client.as_ref(), tx.view().get(Id::new(&id)), &mut changed);
+        // This can remove the stored credentials, so the new ones are set afterwards.
+        let is_rollback = self.spec.is_none();
+        image_access::update_records(context, tx.view(), &mut changed, is_rollback)?;
+        if new_auth.is_some() {
+            changed.registry_auth.clone_from(new_auth);
+        }
+
+        let before = tx.view().get::<Service>(&id);
+        dns_scope::update_scope(context.client.as_ref(), before, &mut changed);
 
         check_service(context, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
@@ -420,26 +436,29 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
         )));
     }
 
+    // Copying a service is expensive, and only a canary release needs its whole earlier state.
     let has_canary = spec.canary.is_some() || service.canary.is_some();
-    let stored = has_canary.then(|| service.clone());
-    let before = service.spec.clone().unwrap_or_default();
+    let before_release = if has_canary { Some(service.clone()) } else { None };
+    let old_spec = service.spec.clone().unwrap_or_default();
 
-    if auto_update_range(&spec) != auto_update_range(&before) {
+    if auto_update_range(&spec) != auto_update_range(&old_spec) {
         service.auto_update_status = None;
     }
 
+    // A new spec version makes the orchestrator replace the tasks. Other changes, such as scaling,
+    // keep the version.
     service.previous_spec_version = service.spec_version;
-    if task_defining_fields(&spec) != task_defining_fields(&before) {
+    if task_defining_fields(&spec) != task_defining_fields(&old_spec) {
         service.spec_version = service.version();
     }
     revision::replace_spec(&mut service, spec.clone(), now.into());
     service.update_status = None;
-    if let Some(stored) = &stored {
-        canary::update_state(stored, &mut service);
+    if let Some(before) = &before_release {
+        canary::update_state(before, &mut service);
     }
 
     if service.is_job() {
-        rerun_job(&mut service, &before, &spec, now);
+        rerun_job(&mut service, &old_spec, &spec, now);
     }
     Ok(service)
 }
@@ -452,11 +471,17 @@ fn force_update(spec: &ServiceSpec) -> u64 {
     spec.task.as_ref().map_or(0, |task| task.force_update)
 }
 
+/// Starts a run of a job, without a message about its cause.
+fn start_job_run(service: &mut Service, now: UnixTime) {
+    let message = "";
+    job::start_run(service, now, message);
+}
+
 /// Reruns an updated job. A cron job waits for its next run unless the update is forced.
 fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: UnixTime) {
     let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
     if !is_cron_job || force_update(before) != force_update(after) {
-        job::start_run(service, now, "");
+        start_job_run(service, now);
     }
     if after.schedule != before.schedule {
         service.job_status.get_or_insert_default().next_run_at = None;
@@ -493,7 +518,7 @@ fn roll_back(
 
     if service.is_job() {
         if service.schedule().is_none() {
-            job::start_run(&mut service, now, "");
+            start_job_run(&mut service, now);
         }
         service.job_status.get_or_insert_default().next_run_at = None;
         return Ok(service);

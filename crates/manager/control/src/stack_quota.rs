@@ -30,8 +30,10 @@ pub async fn set(
     context
         .write_idempotent(|tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
-            let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
-            *entry = quota.unwrap_or_default().or(entry);
+            // Each limit that the request leaves unset keeps its stored value.
+            let stored = cluster.stack_quotas.entry(stack.clone()).or_default();
+            *stored = quota.unwrap_or_default().or(stored);
+
             if cluster.stack_quotas.len() > MAX_QUOTAS {
                 let message =
                     format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");

@@ -33,7 +33,7 @@ pub(crate) fn service_status(view: &View, service: &Service) -> ServiceStatus {
 }
 
 /// Computes the statuses of the services that `changes` affect, by service ID. `view` must include
-/// the changes. If `scope` is set, only those services are considered.
+/// the changes. If `scope` is set, a node change affects only the services with those IDs.
 pub(crate) fn affected_statuses<'a>(
     view: &'a View,
     changes: impl Iterator<Item = &'a Change>,
@@ -56,11 +56,11 @@ pub(crate) fn affected_statuses<'a>(
     if has_node_change {
         if let Some(scope) = scope {
             ids.retain(|id| scope.contains(*id));
-            ids.extend(
-                scope
-                    .iter()
-                    .filter(|id| view.get::<Service>(Id::new(id)).is_some_and(Service::is_global)),
-            );
+            for id in scope {
+                if view.get::<Service>(Id::new(id)).is_some_and(Service::is_global) {
+                    ids.insert(id);
+                }
+            }
         } else {
             let global = view.all::<Service>().filter(|service| service.is_global());
             ids.extend(global.map(|service| &service.id));
@@ -73,9 +73,10 @@ pub(crate) fn affected_statuses<'a>(
 
 /// Returns whether a node change can alter the number of running or desired tasks of a service.
 fn affects_counts(change: &Change) -> bool {
-    let (Action::Updated, Some(old), Some(new)) =
-        (change.action, change.old::<Node>(), change.object::<Node>())
-    else {
+    if change.action != Action::Updated {
+        return true;
+    }
+    let (Some(old), Some(new)) = (change.old::<Node>(), change.object::<Node>()) else {
         return true;
     };
 
@@ -107,15 +108,17 @@ fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
 }
 
 /// Returns the reason why the current task of a slot is not running, or `None` if it is running or
-/// starting normally.
+/// starting normally. `tasks` starts with the current task, followed by older ones.
 fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     let (task, previous) = tasks.split_first()?;
     if !task.should_run() || matches!(task.state(), TaskState::Running | TaskState::Complete) {
         return None;
     }
 
-    let last_failure = previous.iter().find(|task| task.has_failed()).map(|t| t.status_reason());
-    let message = match (last_failure, task.consecutive_failures) {
+    let last_failed = previous.iter().find(|task| task.has_failed());
+    let failure_reason = last_failed.map(|task| task.status_reason());
+    let message = match (failure_reason, task.consecutive_failures) {
+        // The task is not a retry, so it can only be waiting for something.
         (None, _) | (_, 0) => task.pending_reason(),
         (Some(""), 1) => "failed once".to_owned(),
         (Some(""), count) => format!("failed {count} times"),
@@ -139,9 +142,12 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     if service.is_job() {
         let iteration = service.latest_run().map_or(0, |run| run.iteration);
         for task in view.tasks_by_service(service.id()) {
-            let is_complete = task.state() == TaskState::Complete;
-            counts.completed += u64::from(is_complete && task.job_iteration == iteration);
-            counts.desired += u64::from(task.should_run() && !task.is_terminal());
+            if task.state() == TaskState::Complete && task.job_iteration == iteration {
+                counts.completed += 1;
+            }
+            if task.should_run() && !task.is_terminal() {
+                counts.desired += 1;
+            }
         }
     }
 

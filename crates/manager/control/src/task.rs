@@ -62,7 +62,7 @@ pub async fn get(
     request: GetTaskRequest,
 ) -> Result<GetTaskResponse, ApiError> {
     let view = context.view().await?;
-    // IDs never contain dots.
+    // A name such as `web.1` contains a dot, and an ID never does.
     let task = if request.task.contains('.') {
         find::task(&view, &request.task)?
     } else {

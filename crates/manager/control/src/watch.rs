@@ -1,7 +1,9 @@
 //! Streams store changes to clients, for progress output and events. Objects are redacted as in
 //! other responses.
 //!
-//! No per-client backlog is stored: a client that falls behind must resync.
+//! Each message has a store version, from which a client can resume after it reconnects. No backlog
+//! is stored per client. If the changes that a client needs are no longer available, it receives a
+//! message with `resync` set and must read the objects again.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -79,6 +81,7 @@ struct Watcher {
     scope: Option<BTreeSet<String>>,
     /// The watching API client, if any.
     client: Option<ApiClient>,
+    /// The first message, until it has been sent.
     initial: Option<WatchMessage>,
 }
 
@@ -89,12 +92,13 @@ fn watch(
     request: WatchRequest,
     client: Option<ApiClient>,
 ) -> impl Stream<Item = Result<WatchMessage, Status>> + Send + use<> {
-    let (subscription, resync) = match request.resume_from {
-        0 => (store.subscribe(), false),
-        after => match store.subscribe_after(after) {
-            Ok(subscription) => (subscription, false),
-            Err(Lagged) => (store.subscribe(), true),
-        },
+    let mut resync = false;
+    let subscription = match request.resume_from {
+        0 => store.subscribe(),
+        version => store.subscribe_after(version).unwrap_or_else(|Lagged| {
+            resync = true;
+            store.subscribe()
+        }),
     };
 
     let version = subscription.version();
@@ -142,7 +146,8 @@ impl Watcher {
             {
                 commits.push(commit?);
             }
-            // After the last commit, the subscription's view matches the events exactly.
+            // The statuses are computed from the subscription's view. Take the commits that are
+            // still queued, so that the view contains no change that the events lack.
             while let Some(commit) = self.subscription.try_next()? {
                 commits.push(commit);
             }
@@ -166,11 +171,21 @@ impl Watcher {
     }
 }
 
-/// Returns the service IDs of the service and task selectors, if there are any and each has one.
+/// Returns the IDs of the services to which the selectors limit the watch. Returns `None` if there
+/// is no service or task selector, or if one of them matches all services.
 fn service_scope(selectors: &[WatchSelector]) -> Option<BTreeSet<String>> {
-    let relevant = selectors.iter().filter(|s| matches!(s.kind(), Kind::Service | Kind::Task));
-    let ids: BTreeSet<String> = relevant.map(|selector| selector.service_id.clone()).collect();
-    (!ids.is_empty() && !ids.contains("")).then_some(ids)
+    let mut ids = BTreeSet::new();
+    for selector in selectors {
+        if !matches!(selector.kind(), Kind::Service | Kind::Task) {
+            continue;
+        }
+        if selector.service_id.is_empty() {
+            return None;
+        }
+        ids.insert(selector.service_id.clone());
+    }
+
+    if ids.is_empty() { None } else { Some(ids) }
 }
 
 fn to_store_selector(requested: WatchSelector) -> Selector {
@@ -183,8 +198,8 @@ fn to_store_selector(requested: WatchSelector) -> Selector {
     }
 }
 
-/// Converts a change to an event. Returns `None` for audit batches and stack manifests, which only
-/// admins may watch, and for networks already reported as removed.
+/// Converts a change to an event. Returns `None` for objects that only admins may watch unless
+/// `client` is one, and for networks already reported as removed.
 fn to_watch_event(
     change: &Change,
     include_previous: bool,
@@ -198,14 +213,15 @@ fn to_watch_event(
         return None;
     }
 
-    // For clients, a network is removed when it is marked for deletion.
+    // For clients, a network is removed when it is marked for deletion. Its later changes,
+    // including the actual deletion, are hidden.
     if change.old::<Network>().is_some_and(|network| network.pending_delete) {
         return None;
     }
+    let is_marked_for_deletion =
+        change.object::<Network>().is_some_and(|network| network.pending_delete);
     let action = match change.action {
-        _ if change.object::<Network>().is_some_and(|network| network.pending_delete) => {
-            ChangeAction::Removed
-        }
+        _ if is_marked_for_deletion => ChangeAction::Removed,
         Action::Created => ChangeAction::Created,
         Action::Updated => ChangeAction::Updated,
         Action::Removed => ChangeAction::Removed,

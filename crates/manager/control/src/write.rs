@@ -27,7 +27,8 @@ impl ControlContext {
         &self,
         callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
-        self.commit(None, callback).await
+        let request_id = None;
+        self.commit(request_id, callback).await
     }
 
     /// Like [`Self::write`], but commits at most once per request ID. Returns `None` if an earlier
@@ -60,6 +61,8 @@ impl ControlContext {
         request_id: Option<&str>,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
+        // The admission runs the transaction, because it may have to verify images and run it
+        // again.
         let mut output = None;
         let mut body = |tx: &mut Transaction| -> Result<(), ApiError> {
             output = Some(callback(tx)?);
@@ -70,9 +73,11 @@ impl ControlContext {
         output.ok_or_else(|| ApiError::Internal("the transaction did not run".into()))
     }
 
+    /// Adds the writes that follow from those of the handler, and then checks all of them.
     fn check_writes(&self, tx: &mut Transaction) -> Result<(), ApiError> {
         stack::history::remove_orphaned(tx)?;
-        self.complete_writes(tx, &|_| String::new())?;
+        let no_location = |_: &str| String::new();
+        self.complete_writes(tx, &no_location)?;
 
         // From here on, nothing can change the writes, so what is authorized is what is committed.
         let tx = &*tx;

@@ -90,6 +90,7 @@ pub async fn revoke(
             let mut cluster = stored_cluster(tx.view())?.clone();
             let mut tokens = cluster.root_ca.iter_mut().flat_map(|root| &mut root.temporary_tokens);
             let Some(token) = tokens.find(|token| token.digest == request.digest) else {
+                // Revoking an unknown token succeeds, and no node is reported as its user.
                 return Ok(String::new());
             };
 

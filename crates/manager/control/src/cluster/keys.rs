@@ -42,7 +42,7 @@ pub async fn get_recovery_key(
 
 /// Generates or clears keys as required by the updated spec and the request.
 pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
-    let autolock = cluster.spec.as_ref().is_some_and(|s| s.autolock);
+    let autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
     if request.rotate_unlock_key && !autolock {
         return Err(ApiError::Conflict("cannot rotate because autolock is not turned on".into()));
     }
@@ -57,6 +57,7 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         rotate_data_keys = true;
     }
 
+    // Each manager encrypts its store with a new data key when it sees the counter change.
     if rotate_data_keys {
         keys.data_key_epoch += 1;
     }

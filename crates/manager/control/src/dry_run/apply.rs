@@ -2,6 +2,7 @@
 //! validation applies.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::IdBuf;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 use swarm_rpc::simulate_change_request::Change;
@@ -11,8 +12,8 @@ use crate::{service, stack};
 
 /// Services or node affected by a change.
 pub enum Affected {
-    Services(Vec<String>),
-    Node(String),
+    Services(Vec<IdBuf<Service>>),
+    Node(IdBuf<Node>),
 }
 
 /// Result of applying a change.
@@ -45,7 +46,7 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
             let id = context
                 .write(|tx| {
                     let mut node = tx.view().resolve::<Node>(&reference)?.clone();
-                    let id = node.id.clone();
+                    let id = node.id().to_owned();
 
                     let status = node.status.get_or_insert_default();
                     status.since = Some(context.clock.now().into());
@@ -79,8 +80,9 @@ async fn apply_batch(
     for change in changes {
         match change {
             Change::CreateService(request) => batch.creations.push(request),
-            // The copy of the store has no history, so it would take a status update for a
-            // concurrent change of the spec.
+            // The version check is skipped. It accepts an outdated version if only the status has
+            // changed since, but it needs the store's history to find that out, and the copy has
+            // none.
             Change::UpdateService(request) => {
                 batch.updates.push(UpdateServiceRequest { version: None, ..request });
             }
@@ -93,9 +95,10 @@ async fn apply_batch(
     }
 
     let changed = service::batch_update(context, batch).await?.services;
-    Ok(Affected::Services(changed.into_iter().map(|service| service.id).collect()).into())
+    Ok(Affected::Services(changed.iter().map(|service| service.id().to_owned()).collect()).into())
 }
 
+/// Returns the result of a stack change, which affects every service written since `before`.
 fn stack_result(
     context: &ControlContext,
     before: &View,
@@ -103,6 +106,6 @@ fn stack_result(
 ) -> ApplyResult {
     let after = context.store.view();
     let changed = after.changes_since::<Service>(before).filter_map(|(old, new)| old.or(new));
-    let affected = Affected::Services(changed.map(|service| service.id.clone()).collect());
+    let affected = Affected::Services(changed.map(|service| service.id().to_owned()).collect());
     ApplyResult { affected, stack }
 }

@@ -26,5 +26,6 @@ pub fn reason(view: &View, service: &Service, now: UnixTime) -> String {
 }
 
 fn has_eligible_node(view: &View, service: &Service, now: UnixTime) -> bool {
+    // Without a task, the nodes are evaluated for a new one. Only eligible nodes have a rank.
     swarm_orchestrator::explain(view, service, None, now).iter().any(|fit| fit.rank > 0)
 }

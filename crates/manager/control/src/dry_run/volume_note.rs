@@ -9,7 +9,7 @@ use swarm_spec::volume::claim;
 /// Returns the note for the slot in which `new` replaces `old`. Empty if the task finds its data in
 /// place.
 pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> String {
-    if new.node_id.is_empty() {
+    if new.node_id().is_none() {
         return String::new();
     }
     let Some(service) = after.get::<Service>(new.service_id()) else { return String::new() };
@@ -25,21 +25,21 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
     let mut notes = Vec::new();
     for name in &names {
         let binding = new.volumes.iter().find(|binding| binding.name == *name);
-        let source = binding.and_then(|binding| before.get::<Volume>(binding.volume_id()));
-        let volume = binding.and_then(|binding| after.get::<Volume>(binding.volume_id()));
+        let old_volume = binding.and_then(|binding| before.get::<Volume>(binding.volume_id()));
+        let new_volume = binding.and_then(|binding| after.get::<Volume>(binding.volume_id()));
 
-        if let (Some(source), Some(volume)) = (source, volume)
-            && !source.node_id.is_empty()
+        if let (Some(old_volume), Some(new_volume)) = (old_volume, new_volume)
+            && old_volume.node_id().is_some()
         {
             // The volume already had a node, so its data either stays or moves.
-            if source.node_id != volume.node_id {
-                let size = format_decimal(source.size_bytes);
-                let from = owner_hostname(before, source);
-                let to = owner_hostname(after, volume);
+            if old_volume.node_id != new_volume.node_id {
+                let size = format_decimal(old_volume.size_bytes);
+                let from = owner_hostname(before, old_volume);
+                let to = owner_hostname(after, new_volume);
                 notes.push(format!("moves volume {name} ({size}) from {from} to {to}"));
             }
-        } else if let Some(volume) = volume
-            && is_new_copy(volume, source)
+        } else if let Some(volume) = new_volume
+            && is_new_copy(volume, old_volume)
         {
             // The volume was adopted on another node, or is the result of a restore.
             notes.push(format!("copies existing data into volume {name} on {}", volume.hostname));
@@ -68,7 +68,8 @@ fn has_data(before: &View, service: &Service, old: Option<&Task>, new: &Task, na
         return true;
     }
 
-    // A volume that the previous task mounted on this node counts even if it is not reported.
+    // A volume that the previous task mounted on this node counts even if the node has not reported
+    // it.
     let Some(old) = old.filter(|old| old.node_id == new.node_id) else { return false };
     let Some(old_spec) = old.spec.as_deref() else { return false };
     claim::named_mounts(old_spec)

@@ -2,6 +2,10 @@
 //!
 //! Subnets of two networks may overlap unless a container could attach to both. No subnet may
 //! overlap with the ingress network, and the networks of a service may not overlap with each other.
+//!
+//! A network's *configured* subnets are those in its spec. Its *allocated* subnets are those in
+//! use, which the allocator chooses if none are configured. Overlap checks consider both, as the
+//! *claimed* subnets.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -202,8 +206,9 @@ pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<
 }
 
 fn check_expansion(network: &Network, new_spec: &NetworkSpec) -> Result<(), SubnetError> {
-    let requested =
-        Network { spec: Some(new_spec.clone()), ..Network::default() }.configured_subnets();
+    let updated = Network { spec: Some(new_spec.clone()), ..Network::default() };
+    let requested = updated.configured_subnets();
+
     // If neither spec names an IPv4 subnet, the network keeps those that the allocator assigned.
     if requested.is_empty() && network.configured_subnets().is_empty() {
         return Ok(());
@@ -221,9 +226,12 @@ fn check_expansion(network: &Network, new_spec: &NetworkSpec) -> Result<(), Subn
     {
         return Err(SubnetError::GatewayNotInFirstSubnet { gateway, first });
     }
+
     for config in &new_spec.ipam {
         let Ok(gateway) = config.gateway.parse::<IpAddr>() else { continue };
-        if network.gateway.parse() != Ok(gateway) && network.gateway6.parse() != Ok(gateway) {
+        let is_current =
+            network.gateway.parse() == Ok(gateway) || network.gateway6.parse() == Ok(gateway);
+        if !is_current {
             return Err(SubnetError::GatewayChanged {
                 requested: gateway,
                 current: network.gateway.clone(),
@@ -238,7 +246,8 @@ fn check_expansion(network: &Network, new_spec: &NetworkSpec) -> Result<(), Subn
     Ok(())
 }
 
-/// Returns the first of `candidates` that overlaps with `network`, along with both subnets.
+/// Returns the first of `candidates` that overlaps with `network`, followed by the overlapping
+/// subnet of `network` and that of the candidate.
 pub fn find_overlap<'a>(
     network: &Network,
     candidates: impl Iterator<Item = &'a Network>,
@@ -266,7 +275,10 @@ pub fn find_overlap<'a>(
 
 /// Rejects overlaps with the ingress network, to which any service may later attach.
 pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
-    let candidates = view.all::<Network>().filter(|o| o.is_ingress() || network.is_ingress());
+    // The ingress network is compared with all others, and any other network only with the ingress
+    // one.
+    let candidates =
+        view.all::<Network>().filter(|other| other.is_ingress() || network.is_ingress());
     match find_overlap(network, candidates) {
         None => Ok(()),
         Some((other, subnet, other_subnet)) => Err(ApiError::Conflict(format!(

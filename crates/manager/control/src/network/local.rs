@@ -73,7 +73,8 @@ fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
 /// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range
 /// because free addresses on the host network cannot be detected.
 fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
-    // Without a gateway, a network can have several subnets.
+    // In the routed ipvlan modes (l3 and l3s), a network has no gateway and can have several
+    // subnets.
     let is_routed = spec.driver_opts.get(IPVLAN_MODE_OPTION).is_some_and(|mode| mode != "l2");
     let ipv4_subnets = spec.ipam.iter().filter(|config| config.subnet.parse::<Ipv6Net>().is_err());
 
@@ -81,7 +82,7 @@ fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
         0 if spec.driver_opts.contains_key(PARENT_OPTION) => {
             "--subnet, and --ip-range if other devices share the subnet"
         }
-        2.. if !is_routed => "exactly one IPv4 --subnet in swarm scope",
+        count if count > 1 && !is_routed => "exactly one IPv4 --subnet in swarm scope",
         _ => return Ok(()),
     };
     Err(ApiError::Invalid(format!("network {name}: {} requires {requirement}", spec.driver)))

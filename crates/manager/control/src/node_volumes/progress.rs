@@ -1,4 +1,8 @@
 //! Validation of the progress that a node reports for an operation.
+//!
+//! The node moves an operation through the *stages* `Working`, `AwaitingStop`, `Finished` and
+//! `Failed`, which are ordered like this and never go back. The *phase* of an operation is
+//! separate: only the managers change it.
 
 use std::time::Duration;
 
@@ -42,18 +46,20 @@ pub(super) fn accept(
         return None;
     }
 
-    // A copy cannot be complete while tasks may still write to the volume.
+    // A move or restore cannot finish before the managers have entered the final phase, because
+    // tasks may still write to the volume until then.
     let is_premature = stage == VolumeStage::Finished
         && operation.kind().creates_generation()
         && operation.phase() != VolumePhase::Finalizing;
-    let advances_stage = stage > stored_stage && !is_premature;
-    let updates_stage = stage == stored_stage && is_unfinished && is_due(volume, now);
+    let enters_new_stage = stage > stored_stage && !is_premature;
+    let updates_current_stage =
+        stage == stored_stage && is_unfinished && is_update_due(volume, now);
 
-    (advances_stage || updates_stage).then(|| sanitize(reported, now))
+    if enters_new_stage || updates_current_stage { Some(sanitize(reported, now)) } else { None }
 }
 
 /// Returns whether the last write is `PROGRESS_INTERVAL` old, or lies in the future.
-fn is_due(volume: &Volume, now: UnixTime) -> bool {
+fn is_update_due(volume: &Volume, now: UnixTime) -> bool {
     let updated_at = volume
         .meta()
         .and_then(|meta| meta.updated_at.as_ref())

@@ -34,8 +34,8 @@ pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReference
     response
 }
 
-/// Returns service names by the keys of their images. A rollback needs the image of the previous
-/// spec.
+/// Maps each of the [`image_keys`] of a service's images to the name of the service. The previous
+/// spec counts too, because a rollback needs its image.
 fn services_by_image(view: &View) -> BTreeMap<String, &str> {
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {

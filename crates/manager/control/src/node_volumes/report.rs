@@ -1,6 +1,10 @@
-//! Applies a node's volume report in a transaction. Entries about other nodes' copies and
-//! operations are ignored, because an honest node sends them too when a report crosses a change of
-//! ownership.
+//! Applies a node's volume report in a transaction.
+//!
+//! Two limits apply: the size of a commit, and a rate limit for the changes that a node could
+//! repeat indefinitely. A change that exceeds either is skipped, and the node repeats the report.
+//!
+//! Entries about other nodes' copies and operations are ignored instead of rejected. An honest node
+//! sends them too, if a volume moves away while its report is in transit.
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -9,7 +13,7 @@ use swarm_api::time::UnixTime;
 use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::Transaction;
-use swarm_rpc::{CopyReport, CopyState, ReportVolumesRequest, VolumeInventory};
+use swarm_rpc::{CopyReport, CopyState, OperationReport, ReportVolumesRequest, VolumeInventory};
 
 use super::{inventory, progress};
 
@@ -22,34 +26,30 @@ pub enum Outcome {
     Partial,
 }
 
-/// Records the report of node `node_id`. `acquire` is called before each change that a node could
-/// repeat indefinitely, and returns whether it is allowed. Fails if the node was removed.
+/// Records the report of node `node_id`. `is_within_rate_limit` is called before each change that a
+/// node could repeat indefinitely. Fails if the node was removed.
 pub fn apply_report(
     tx: &mut Transaction,
     node_id: &Id<Node>,
     request: &ReportVolumesRequest,
     now: UnixTime,
-    acquire: &mut dyn FnMut() -> bool,
+    is_within_rate_limit: &mut dyn FnMut() -> bool,
 ) -> Result<Outcome, ApiError> {
     if tx.view().get::<Node>(node_id).is_none() {
         return Err(ApiError::NodeRemoved(node_id.into()));
     }
 
-    let mut writer =
-        Writer { tx, node_id, acquire, budget: CommitBudget::new(), outcome: Outcome::Complete };
+    let mut writer = Writer {
+        tx,
+        node_id,
+        is_within_rate_limit,
+        budget: CommitBudget::new(),
+        outcome: Outcome::Complete,
+    };
+
     for report in &request.operations {
-        let Some(volume) = writer.tx.view().get::<Volume>(Id::new(&report.volume_id)) else {
-            continue;
-        };
-        let Some(progress) = progress::accept(volume, node_id, report, now) else { continue };
-
-        let mut volume = volume.clone();
-        if let Some(operation) = &mut volume.operation {
-            operation.progress = Some(progress);
-        }
-        writer.update_volume(volume)?;
+        writer.record_progress(report, now)?;
     }
-
     for report in &request.copies {
         writer.record_copy(report)?;
     }
@@ -64,16 +64,33 @@ pub fn apply_report(
 struct Writer<'a> {
     tx: &'a mut Transaction,
     node_id: &'a Id<Node>,
-    acquire: &'a mut dyn FnMut() -> bool,
+    is_within_rate_limit: &'a mut dyn FnMut() -> bool,
     budget: CommitBudget,
     outcome: Outcome,
 }
 
 impl Writer<'_> {
+    fn record_progress(&mut self, report: &OperationReport, now: UnixTime) -> Result<(), ApiError> {
+        let volume_id = Id::new(&report.volume_id);
+        let Some(stored) = self.tx.view().get::<Volume>(volume_id) else { return Ok(()) };
+        let Some(progress) = progress::accept(stored, self.node_id, report, now) else {
+            return Ok(());
+        };
+
+        let mut volume = stored.clone();
+        if let Some(operation) = &mut volume.operation {
+            operation.progress = Some(progress);
+        }
+        self.update_volume(volume)
+    }
+
+    /// Records the state of one copy on the node: the volume's current copy, or an older one that
+    /// the volume retains until it expires.
     fn record_copy(&mut self, report: &CopyReport) -> Result<(), ApiError> {
-        let Some(stored) =
-            self.tx.view().get_including_deleted::<Volume>(Id::new(&report.volume_id))
-        else {
+        // A removed volume is still stored until its nodes report that they have deleted their
+        // copies.
+        let volume_id = Id::new(&report.volume_id);
+        let Some(stored) = self.tx.view().get_including_deleted::<Volume>(volume_id) else {
             return Ok(());
         };
         if !stored.involved_nodes().any(|id| id == self.node_id) {
@@ -86,9 +103,10 @@ impl Writer<'_> {
         match CopyState::try_from(report.state) {
             Ok(CopyState::Deleted) => {
                 volume.retained.retain(|copy| {
-                    let is_reported =
-                        copy.node_id() == self.node_id && copy.generation == report.generation;
-                    !(is_reported && copy.expired)
+                    let is_deleted = copy.expired
+                        && copy.node_id() == self.node_id
+                        && copy.generation == report.generation;
+                    !is_deleted
                 });
             }
             Ok(CopyState::Missing) if is_current && volume.condition() != VolumeCondition::New => {
@@ -102,15 +120,18 @@ impl Writer<'_> {
         self.update_volume(volume)
     }
 
-    fn mark_present(&mut self, volume: &mut Volume, size: Option<u64>) {
+    fn mark_present(&mut self, volume: &mut Volume, reported_size: Option<u64>) {
         let stored_size = volume.size_bytes;
-        let size = size.map_or(stored_size, |size| inventory::settle_size(stored_size, size));
+        let size = match reported_size {
+            Some(reported_size) => inventory::settle_size(stored_size, reported_size),
+            None => stored_size,
+        };
 
         // A volume is new only once. The other changes can be repeated, so they are rate-limited.
         let is_allowed = match volume.condition() {
             VolumeCondition::New => true,
-            VolumeCondition::Present => size != stored_size && self.acquire_write(),
-            VolumeCondition::Missing => self.acquire_write(),
+            VolumeCondition::Present => size != stored_size && self.passes_rate_limit(),
+            VolumeCondition::Missing => self.passes_rate_limit(),
         };
 
         if is_allowed {
@@ -127,7 +148,7 @@ impl Writer<'_> {
         }
 
         let node = Node { volumes, ..node.clone() };
-        if self.acquire_write() && self.reserve(node.encoded_len()) {
+        if self.passes_rate_limit() && self.fits_in_commit(node.encoded_len()) {
             self.tx.update(node)?;
         }
         Ok(())
@@ -136,27 +157,27 @@ impl Writer<'_> {
     /// Writes the volume if it has changed.
     fn update_volume(&mut self, volume: Volume) -> Result<(), ApiError> {
         let is_changed = self.tx.view().get_including_deleted(volume.id()) != Some(&volume);
-        if is_changed && self.reserve(volume.encoded_len()) {
+        if is_changed && self.fits_in_commit(volume.encoded_len()) {
             self.tx.update(volume)?;
         }
         Ok(())
     }
 
-    fn acquire_write(&mut self) -> bool {
-        let is_allowed = (self.acquire)();
-        self.require(is_allowed)
-    }
-
-    fn reserve(&mut self, bytes: usize) -> bool {
-        let fits = self.budget.try_reserve(bytes);
-        self.require(fits)
-    }
-
-    /// Returns `condition`, and marks the report as partial if it is false.
-    fn require(&mut self, condition: bool) -> bool {
-        if !condition {
+    /// Returns whether the rate limit allows a change. If not, marks the report as partial.
+    fn passes_rate_limit(&mut self) -> bool {
+        let passes = (self.is_within_rate_limit)();
+        if !passes {
             self.outcome = Outcome::Partial;
         }
-        condition
+        passes
+    }
+
+    /// Adds `bytes` to the size of the commit if they fit. If not, marks the report as partial.
+    fn fits_in_commit(&mut self, bytes: usize) -> bool {
+        let fits = self.budget.try_reserve(bytes);
+        if !fits {
+            self.outcome = Outcome::Partial;
+        }
+        fits
     }
 }

@@ -4,6 +4,9 @@
 //! A service that only admins have changed exports all of its names, as in Docker. Once an operator
 //! creates or modifies the service, it permanently has a [`DnsScope`] and exports only the names
 //! that its stack owns or that an admin added. Nodes keep all other names private to the stack.
+//!
+//! A service *declares* a name by having it as its name, an alias or its hostname. In a scope, a
+//! declared name is *owned* if it has the prefix of the stack, and *granted* if an admin added it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +36,11 @@ pub fn update_scope(client: Option<&ApiClient>, before: Option<&Service>, after:
         before.map(granted_names).unwrap_or_default()
     } else {
         // An admin's change does not give a service a scope.
-        let Some(before) = before.filter(|before| before.dns_scope.is_some()) else { return };
+        let Some(before) = before else { return };
+        if before.dns_scope.is_none() {
+            return;
+        }
+
         let mut granted = granted_names(before);
         granted.extend(newly_declared_names(before, spec));
         granted
@@ -81,9 +88,11 @@ pub fn restrict_task(
 /// are all of its declared names.
 fn granted_names(service: &Service) -> BTreeSet<NetworkDnsName> {
     match &service.dns_scope {
-        Some(scope) => {
-            scope.granted.iter().map(|g| (g.network_id.clone(), g.name.clone())).collect()
-        }
+        Some(scope) => scope
+            .granted
+            .iter()
+            .map(|grant| (grant.network_id.clone(), grant.name.clone()))
+            .collect(),
         None => service.spec.iter().flat_map(declared_names).collect(),
     }
 }
@@ -120,8 +129,10 @@ fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope
 /// Returns the service name, aliases and literal hostname that a spec declares on each of its
 /// networks.
 fn declared_names(spec: &ServiceSpec) -> impl Iterator<Item = NetworkDnsName> {
+    // A hostname that is a template has no value until it is expanded for a task.
     let hostname = spec.container().map(|container| container.hostname.as_str());
     let hostname = hostname.filter(|name| !name.is_empty() && !name.contains("{{"));
+
     spec.networks().iter().flat_map(move |network| {
         let names = network.aliases.iter().map(String::as_str).chain([spec.name()]).chain(hostname);
         names.map(|name| (network.target.clone(), normalize(name)))
@@ -159,7 +170,8 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
 
         for name in exported_names(other) {
             let Some(exporters) = added.get(&name) else { continue };
-            if let Some(service) = exporters.iter().find(|service| conflict(service, other, &name))
+            if let Some(service) =
+                exporters.iter().find(|service| is_conflict(service, other, &name))
             {
                 return Err(ApiError::AlreadyExists(format!(
                     "service {}: the DNS name {name} is used by service {} of another stack",
@@ -190,7 +202,7 @@ fn newly_exported_names(tx: &Transaction) -> BTreeMap<String, Vec<&Service>> {
 }
 
 /// Returns whether two services that both export `name` may not do so.
-fn conflict(service: &Service, other: &Service, name: &str) -> bool {
+fn is_conflict(service: &Service, other: &Service, name: &str) -> bool {
     stack_name(service) != stack_name(other)
         && owned_names(service).chain(owned_names(other)).any(|owned| owned == name)
 }

@@ -1,5 +1,9 @@
 //! Name ownership. A stack owns the names that start with `STACK_`. If several stacks match, as
 //! `shop` and `shop_db` do for `shop_db_data`, the longest one owns the name.
+//!
+//! A stack is *nested* in another if its name has the other's prefix, as `shop_db` is in `shop`,
+//! which then *encloses* it. A stack is *operated* if an operator is assigned to it or if it
+//! follows a Git repository.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,12 +106,15 @@ impl<'a> Stacks<'a> {
         Self(stacks)
     }
 
+    /// Returns the names of all stacks.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
+        self.0.iter().copied()
+    }
+
     /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns
     /// all stacks if `stack` is empty.
     pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
-        self.0
-            .iter()
-            .copied()
+        self.names()
             .filter(move |other| stack.is_empty() || stack::strip_prefix(other, stack).is_some())
     }
 
@@ -162,8 +169,7 @@ fn is_reserved(view: &View, name: &str) -> bool {
 /// Rejects a new stack that would take over names from an enclosing stack.
 ///
 /// Suppose that stack `shop` has a secret `shop_db_password`. A new stack `shop_db` would own that
-/// name, because the longest prefix wins. This is rejected if either stack has an operator. A stack
-/// is new if the transaction gives it its first operator, or its first objects while it has none.
+/// name, because the longest prefix wins. This is rejected if either stack is operated.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
     let mut operated = assigned_stacks(view.cluster());
@@ -172,6 +178,8 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
         return Ok(());
     }
 
+    // A stack can be new only if it is operated or has received an object, and was not operated
+    // before.
     let operated_before = operated_stacks_before(tx);
     let stacks_by_added_id: BTreeMap<&str, &str> = added_to_stack::<Service>(tx)
         .chain(added_to_stack::<Network>(tx))
@@ -187,10 +195,11 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
             continue;
         }
 
+        // It is new if it has just become operated, or if this transaction has added all of its
+        // members.
+        let mut members = StackMember::all(view).filter(|member| member.stack == stack);
         let is_new = operated.contains(stack)
-            || StackMember::all(view)
-                .filter(|member| member.stack == stack)
-                .all(|member| stacks_by_added_id.contains_key(member.id));
+            || members.all(|member| stacks_by_added_id.contains_key(member.id));
         if is_new {
             check_takes_no_names(view, stack, &operated)?;
         }
@@ -244,12 +253,15 @@ fn operated_stacks_before(tx: &Transaction) -> BTreeSet<&str> {
 fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
     tx.changes::<T>().filter_map(|(before, after)| {
         let after = after?;
-        enters_stack(before, after).then(|| (after.id().as_str(), stack_name(after)))
+        if !enters_stack(before, after) {
+            return None;
+        }
+        Some((after.id().as_str(), stack_name(after)))
     })
 }
 
-/// Returns the text before the first template action in `name`, and whether `name` contains an
-/// action.
+/// Returns the text before the first template action (`{{...}}`) in `name`, and whether `name`
+/// contains an action.
 pub fn literal_prefix(name: &str) -> (&str, bool) {
     // `{{-` also trims the white space before it.
     match name.split_once("{{") {
@@ -266,5 +278,7 @@ pub fn may_have_prefix(name: &str, stack: &str) -> bool {
     }
 
     // A template such as `sh{{...}}` can expand to `shop_data`.
-    is_template && stack.get(..literal.len()).is_some_and(|head| head.eq_ignore_ascii_case(literal))
+    let stack_starts_with_literal =
+        stack.get(..literal.len()).is_some_and(|head| head.eq_ignore_ascii_case(literal));
+    is_template && stack_starts_with_literal
 }

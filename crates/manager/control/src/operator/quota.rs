@@ -3,6 +3,8 @@
 //! A stack has a dedicated quota once an admin assigns it to an operator or configures a quota for
 //! it. All other objects share one quota, so creating more stacks does not raise the limit. A
 //! transaction is rejected only if it increases the usage of an exhausted resource.
+//!
+//! A quota is identified by a *key*: the name of its stack, or [`SHARED_KEY`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +24,8 @@ const SHARED_KEY: &str = "";
 /// addresses. Automatic allocation avoids these subnets, so they could otherwise use up the address
 /// pool of all stacks.
 const MAX_SUBNET_BLOCKS: u64 = 2048;
+/// Prefix length of a block of 256 addresses.
+const BLOCK_PREFIX_LEN: u8 = 24;
 
 /// Usage by quota key.
 type Totals<'a> = BTreeMap<&'a str, Usage>;
@@ -119,8 +123,9 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
 
     // An update can raise the usage without changing any limit: its new tasks start while the old
     // ones are still using a long stop grace period.
-    let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
-        before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
+    let replaces_tasks = tx.changes::<Service>().any(|change| match change {
+        (Some(before), Some(after)) => before.spec_version != after.spec_version,
+        _ => false,
     });
     let lingering = if replaces_tasks { quotas.lingering_usage() } else { Totals::new() };
 
@@ -130,11 +135,13 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
         let before = written.before.get(key).copied().unwrap_or_default();
 
         for resource in Resource::ALL {
-            // The built-in default does not require limits, so that ordinary stacks can be
-            // deployed.
-            let requires_limits =
+            // A task without a CPU or memory limit could use any amount, so it is rejected once an
+            // admin has configured a quota for that resource. The built-in default quota accepts
+            // such tasks, so that ordinary stacks can be deployed.
+            let has_configured_quota =
                 quotas.configured_limits(key).get(resource).is_some_and(|limit| limit != UNLIMITED);
-            if requires_limits && after.unlimited(resource) > before.unlimited(resource) {
+            let adds_unlimited_tasks = after.unlimited(resource) > before.unlimited(resource);
+            if has_configured_quota && adds_unlimited_tasks {
                 return Err(missing_limit_error(key, resource));
             }
 
@@ -189,8 +196,10 @@ fn subnet_blocks(network: &Network) -> u64 {
     if network.spec.as_ref().and_then(grant::restricted_network_setting).is_some() {
         return 0;
     }
+
+    // A subnet that is smaller than a block counts as one.
     let subnets = network.configured_subnets();
-    subnets.iter().map(|subnet| 1_u64 << 24_u8.saturating_sub(subnet.prefix_len())).sum()
+    subnets.iter().map(|subnet| 1_u64 << BLOCK_PREFIX_LEN.saturating_sub(subnet.prefix_len())).sum()
 }
 
 fn describe_quota(key: &str) -> String {

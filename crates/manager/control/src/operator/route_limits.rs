@@ -51,7 +51,8 @@ pub(super) fn check(client: &ApiClient, tx: &Transaction) -> Result<(), ApiError
 
     let view = tx.view();
     for stack in stacks {
-        let after = stack_cost(view, members(view, stack), &|name| size(view.by_name(name)));
+        let stored_secret_size = |name: &str| data_size(view.by_name(name));
+        let after = stack_cost(view, members(view, stack), &stored_secret_size);
         if after.is_within_limits() {
             continue;
         }
@@ -75,9 +76,13 @@ pub(super) fn check(client: &ApiClient, tx: &Transaction) -> Result<(), ApiError
 /// Returns the cost of `stack` before the transaction.
 fn previous_cost(tx: &Transaction, stack: &str) -> Cost {
     let view = tx.view();
+
+    // Undo the transaction: take the services that it did not write, and the old versions of the
+    // others.
     let written: BTreeSet<&Id<Service>> =
         tx.changes::<Service>().filter_map(|(_, after)| after.map(Service::id)).collect();
-    let unchanged = members::<Service>(view, stack).filter(|s| !written.contains(s.id()));
+    let unchanged =
+        members::<Service>(view, stack).filter(|service| !written.contains(service.id()));
     let replaced = tx.changes::<Service>().filter_map(|(before, _)| before);
     let services = unchanged.chain(replaced.filter(|service| stack_name(*service) == stack));
 
@@ -88,12 +93,12 @@ fn previous_cost(tx: &Transaction, stack: &str) -> Cost {
         old_sizes.insert(secret.name(), 0);
     }
     for secret in tx.changes::<Secret>().filter_map(|(before, _)| before) {
-        old_sizes.insert(secret.name(), size(Some(secret)));
+        old_sizes.insert(secret.name(), data_size(Some(secret)));
     }
 
     stack_cost(view, services, &|name| match old_sizes.get(name) {
         Some(old_size) => *old_size,
-        None => size(view.by_name(name)),
+        None => data_size(view.by_name(name)),
     })
 }
 
@@ -120,8 +125,8 @@ fn stack_cost<'a>(
     total
 }
 
-/// Returns the services that change if every possible automatic rollback of `services` occurs, by
-/// ID.
+/// Supposes that every one of `services` that can still roll back automatically does so. Returns
+/// the new state of the services that this would change, by ID.
 fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Service> {
     let mut restored: Vec<Service> = Vec::new();
     for &service in services {
@@ -130,8 +135,9 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
         }
     }
 
-    // Restored labels can define middleware for the routes of other services, so translate the
-    // labels again in a cluster where `services` and then `restored` replace the stored services.
+    // Routes can also come from Traefik labels, and the restored labels of one service can define
+    // middleware for the routes of another. The labels of all services are therefore translated
+    // again. In `by_id`, later entries replace earlier ones.
     let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
     if settings.traefik_labels && !restored.is_empty() {
         let mut by_id = BTreeMap::new();
@@ -140,7 +146,8 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
         }
         let all: Vec<&Service> = by_id.into_values().collect();
 
-        let changes: Vec<ServiceChange<'_>> = restored.iter().map(|s| (None, Some(s))).collect();
+        let changes: Vec<ServiceChange<'_>> =
+            restored.iter().map(|service| (None, Some(service))).collect();
         let translated = swarm_route_state::update_label_routes(&all, &settings, Some(&changes));
         restored.extend(translated);
     }
@@ -162,6 +169,6 @@ fn cost(routes: &[HttpRoute], secret_size: &dyn Fn(&str) -> usize) -> Cost {
     cost
 }
 
-fn size(secret: Option<&Secret>) -> usize {
+fn data_size(secret: Option<&Secret>) -> usize {
     secret.and_then(|secret| secret.spec.as_ref()).map_or(0, |spec| spec.data.len())
 }

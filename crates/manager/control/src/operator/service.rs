@@ -9,6 +9,7 @@ use swarm_spec::grant;
 
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
+use super::volume::MountKind;
 use super::{OperatorAuthorizer, admin_only, check_access, missing_grant, out_of_scope};
 
 impl OperatorAuthorizer<'_> {
@@ -42,10 +43,10 @@ impl OperatorAuthorizer<'_> {
         self.check_ports(before, after)?;
         self.check_static_addresses(before, after)?;
 
-        // If the tasks and the stack stay the same, the references were approved earlier, possibly
-        // by an admin.
-        let is_redefined =
-            changes_tasks(old_spec, spec) || before.map(stack_name) != Some(stack_name(after));
+        // If the tasks and the stack stay the same, the networks, secrets, configs and volumes that
+        // the service refers to were approved earlier, possibly by an admin.
+        let changes_stack = before.map(stack_name) != Some(stack_name(after));
+        let is_redefined = changes_tasks(old_spec, spec) || changes_stack;
         if is_redefined {
             self.check_references(spec)?;
         }
@@ -55,11 +56,14 @@ impl OperatorAuthorizer<'_> {
         for mount in named_volumes(after) {
             let (_, is_template) = literal_prefix(&mount.source);
             let name_may_change = is_template && labels_changed;
-            if is_redefined || name_may_change {
-                let was_mounted =
-                    before.into_iter().flat_map(named_volumes).any(|old| old == mount);
-                self.check_volume(after, mount, name_may_change || !was_mounted)?;
+            if !is_redefined && !name_may_change {
+                continue;
             }
+
+            let was_mounted = before.into_iter().flat_map(named_volumes).any(|old| old == mount);
+            let kind =
+                if was_mounted && !name_may_change { MountKind::Existing } else { MountKind::New };
+            self.check_volume_name(stack_name(after), &mount.source, kind)?;
         }
         Ok(())
     }
@@ -128,10 +132,11 @@ impl OperatorAuthorizer<'_> {
     ) -> Result<(), ApiError> {
         let old_spec = before.and_then(Service::task_spec);
         for config in after.networks() {
-            let old = old_spec.and_then(|spec| spec.static_attachment(&config.target));
-            let new_address = config.static_addresses().find(|address| {
-                !old.is_some_and(|old| old.static_addresses().any(|other| other == *address))
-            });
+            let old_config = old_spec.and_then(|spec| spec.static_attachment(&config.target));
+            let old_addresses: Vec<_> =
+                old_config.into_iter().flat_map(|old| old.static_addresses()).collect();
+            let new_address =
+                config.static_addresses().find(|address| !old_addresses.contains(address));
 
             if let Some(address) = new_address
                 && let Some(network) = self.view.get::<Network>(config.network_id())

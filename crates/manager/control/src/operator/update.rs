@@ -27,8 +27,13 @@ pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> boo
 
 /// Returns whether the task template is new or differs in any field other than `force_update`.
 pub fn changes_tasks(before: Option<&ServiceSpec>, after: &ServiceSpec) -> bool {
-    let template = |spec: &ServiceSpec| Some(TaskSpec { force_update: 0, ..spec.task.clone()? });
-    before.is_none_or(|before| template(before) != template(after))
+    let Some(before) = before else { return true };
+    task_without_force_update(before) != task_without_force_update(after)
+}
+
+fn task_without_force_update(spec: &ServiceSpec) -> Option<TaskSpec> {
+    let task = spec.task.clone()?;
+    Some(TaskSpec { force_update: 0, ..task })
 }
 
 /// Enables a private user namespace for tasks defined by an operator. A spec with host access is

@@ -11,6 +11,8 @@ use swarm_raft_store::View;
 
 /// Tasks with a longer stop grace period are charged to the quota until they exit.
 const MAX_UNCHARGED_STOP_GRACE: Duration = Duration::from_secs(60);
+/// An index beyond the steps of any canary release, which stands for its last step.
+const LAST_CANARY_STEP: u32 = u32::MAX;
 
 /// Amounts of the quota's resources. Sums saturate.
 #[derive(Debug, Clone, Copy, Default)]
@@ -101,7 +103,8 @@ impl QuotaUsage for Service {
             peak = spec_usage(view, spec);
         }
 
-        // A slow or paused update leaves tasks with the larger limits of an earlier spec.
+        // During a slow or paused update, tasks of an earlier spec keep running. If their limits
+        // are larger than the current ones, the difference is added.
         let per_task = task_usage(self.task_spec());
         for task in view.outdated_tasks(self) {
             if task.should_run() && !task.is_terminal() {
@@ -116,7 +119,8 @@ impl QuotaUsage for Service {
             peak = peak.max(spec_usage(view, previous));
         }
 
-        // During a canary release, new replicas run the stable version.
+        // During a canary release, scaling up starts tasks of the stable version, so the previous
+        // task template can run with the current number of replicas.
         if self.canary.is_some()
             && let Some(spec) = &self.spec
         {
@@ -169,6 +173,7 @@ pub fn may_roll_back(view: &View, service: &Service) -> bool {
         return false;
     }
 
+    // The spec has changed, but the orchestrator has not started the update yet.
     let is_update_pending =
         service.spec_version != service.previous_spec_version && service.update_status.is_none();
     is_update_pending
@@ -178,13 +183,17 @@ pub fn may_roll_back(view: &View, service: &Service) -> bool {
 
 fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
     let nodes = view.count::<Node>().max(1) as u64;
-    // Completed job tasks remain in the store but use no CPU or memory.
+    // `tasks` counts all tasks in the store, and `running` those that use CPU and memory at the
+    // same time. They differ for a job, whose completed tasks remain in the store.
     let (tasks, running) = match spec.mode() {
         Mode::Replicated(mode) => {
             let max_replicas =
                 mode.replicas.max(spec.autoscale.map_or(0, |autoscale| autoscale.max));
             // The additional tasks of a canary release can run indefinitely.
-            let canaries = spec.canary.as_ref().map(|c| c.step_tasks(u32::MAX, max_replicas));
+            let canaries = spec
+                .canary
+                .as_ref()
+                .map(|canary| canary.step_tasks(LAST_CANARY_STEP, max_replicas));
             let tasks = max_replicas.saturating_add(canaries.unwrap_or(0));
             (tasks, tasks)
         }

@@ -1,5 +1,9 @@
-//! Volume ownership. Not every volume is a cluster object, so the name identifies the stack. In a
-//! service, a name may be a template that is expanded on the node.
+//! Decides which volumes an operator may use.
+//!
+//! Many volumes exist only on a node and have no object in the store, so ownership follows from the
+//! name: `shop_data` belongs to stack `shop`. In a service, the name can be a template such as
+//! `shop_data{{.Task.Slot}}`, which is expanded later. The checks then rely on its *literal
+//! prefix*, the text before the first `{{`, and must hold for every name that starts with it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -15,18 +19,16 @@ use super::ownership::{literal_prefix, may_have_prefix, named_volumes, stack_nam
 use super::{OperatorAuthorizer, admin_only, check_access, out_of_scope};
 use crate::in_use::bound_tasks;
 
-impl OperatorAuthorizer<'_> {
-    /// Rejects a volume unless every possible expansion of its name belongs to the service's stack.
-    /// `is_new` is false for an existing mount.
-    pub(super) fn check_volume(
-        &self,
-        service: &Service,
-        mount: &Mount,
-        is_new: bool,
-    ) -> Result<(), ApiError> {
-        self.check_volume_name(stack_name(service), &mount.source, is_new)
-    }
+/// Whether a service already had access to a volume before the operator's change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MountKind {
+    /// The service had the same mount before, possibly from an admin. Fewer checks apply.
+    Existing,
+    /// The mount was added or changed, or its template may now expand to another name.
+    New,
+}
 
+impl OperatorAuthorizer<'_> {
     /// Rejects access to the data of a volume, unless the operator could mount it and run commands
     /// in its containers.
     pub(super) fn check_volume_access(&self, name: &str) -> Result<(), ApiError> {
@@ -37,10 +39,10 @@ impl OperatorAuthorizer<'_> {
             return Err(out_of_scope(self.client, &reason));
         }
 
-        self.check_volume_name(stack, name, true)?;
+        self.check_volume_name(stack, name, MountKind::New)?;
 
-        // The name check ignores templates without a literal prefix, such as `{{.Service.Name}}`,
-        // although they can expand to this name.
+        // A service of another stack may mount this volume as `{{.Service.Name}}`. The check above
+        // misses that, because it ignores templates without a literal prefix.
         for service in self.view.all::<Service>() {
             if claim::find_mount(service, name).is_none() {
                 continue;
@@ -51,18 +53,21 @@ impl OperatorAuthorizer<'_> {
             }
         }
 
-        // During an update, tasks of an earlier spec may still mount the volume.
+        // During an update, tasks of an earlier spec may still mount the volume, and that spec may
+        // have had host access. Passing a task as its own previous state checks only the access to
+        // it.
         if let Some(volume) = volume {
             for task in bound_tasks(self.view, volume) {
-                self.check_task(Some(task), task)?;
+                let before = Some(task);
+                self.check_task(before, task)?;
             }
         }
         Ok(())
     }
 
-    /// Returns the stack with the longest prefix of the volume's name, or an empty string.
+    /// Returns the longest stack name that is a prefix of the volume's name, or an empty string.
     fn owning_stack<'s>(&'s self, name: &str, volume: Option<&'s Volume>) -> &'s str {
-        let mut stacks: Vec<&str> = self.stacks().nested_in("").collect();
+        let mut stacks: Vec<&str> = self.stacks().names().collect();
         // A removed stack is known only from the labels of its volumes.
         stacks.extend(volume.map(stack_name));
 
@@ -71,20 +76,26 @@ impl OperatorAuthorizer<'_> {
     }
 
     /// Checks that a service in `stack` may mount `source`, which is a name or a template.
-    fn check_volume_name(&self, stack: &str, source: &str, is_new: bool) -> Result<(), ApiError> {
+    pub(super) fn check_volume_name(
+        &self,
+        stack: &str,
+        source: &str,
+        kind: MountKind,
+    ) -> Result<(), ApiError> {
         if stack.is_empty() {
             let reason = format!("volume {source} belongs to no stack");
             return Err(admin_only(self.client, &reason));
         }
 
-        if !self.belongs_to_stack(stack, source, is_new) {
+        if !self.belongs_to_stack(stack, source, kind) {
             let reason = format!("volume {source} does not belong to stack {stack}");
             return Err(out_of_scope(self.client, &reason));
         }
 
-        // A volume of a service with host access could be a host directory, or could contain files
-        // that the service executes.
-        if is_new
+        // Suppose that an admin has given host access to another service of the stack. Its volume
+        // could be a host directory, or contain programs that it runs. By mounting that volume, the
+        // operator would gain the same access.
+        if kind == MountKind::New
             && !self.client.has_grant(GrantKind::HostAccess)
             && let Some(other) = self.protected_volumes().with_host_access.find_overlap(source)
         {
@@ -98,7 +109,7 @@ impl OperatorAuthorizer<'_> {
 
     /// Returns whether every expansion of `source` is a name of `stack` that is not used outside of
     /// the operator's stacks.
-    fn belongs_to_stack(&self, stack: &str, source: &str, is_new: bool) -> bool {
+    fn belongs_to_stack(&self, stack: &str, source: &str, kind: MountKind) -> bool {
         if !source.starts_with(&format!("{stack}_")) {
             return false;
         }
@@ -109,10 +120,13 @@ impl OperatorAuthorizer<'_> {
         }
 
         let protected = self.protected_volumes();
-        let is_mounted_by_other_stack = protected.foreign.find_overlap(source).is_some();
-        let adopts_foreign_data =
-            is_new && protected.foreign_managed.find_overlap(source).is_some();
-        !is_mounted_by_other_stack && !adopts_foreign_data
+        if protected.foreign_mounts.find_overlap(source).is_some() {
+            return false;
+        }
+
+        // After stack `shop_db` is removed, its volume `shop_db_data` remains. Stack `shop` must
+        // not gain access to that data.
+        kind == MountKind::Existing || protected.foreign_volumes.find_overlap(source).is_none()
     }
 
     fn protected_volumes(&self) -> &ProtectedVolumes<'_> {
@@ -128,11 +142,12 @@ fn has_host_access(service: &Service) -> bool {
 #[derive(Default)]
 pub(super) struct ProtectedVolumes<'a> {
     /// Mounts of the services that the operator may not change.
-    foreign: NameIndex<'a, &'a Service>,
+    foreign_mounts: NameIndex<'a, &'a Service>,
     /// Mounts of the operator's services to which an admin has given host access.
     with_host_access: NameIndex<'a, &'a Service>,
-    /// Managed volumes of other stacks, which outlive their services.
-    foreign_managed: NameIndex<'a, ()>,
+    /// `Volume` objects of the stacks that the operator may not change. They outlive their
+    /// services.
+    foreign_volumes: NameIndex<'a, ()>,
 }
 
 impl<'a> ProtectedVolumes<'a> {
@@ -144,7 +159,7 @@ impl<'a> ProtectedVolumes<'a> {
             let is_foreign =
                 stack.is_empty() || !client.may_change(stack) || stack::is_system(service.labels());
             let index = if is_foreign {
-                &mut volumes.foreign
+                &mut volumes.foreign_mounts
             } else if has_host_access(service) {
                 &mut volumes.with_host_access
             } else {
@@ -157,11 +172,12 @@ impl<'a> ProtectedVolumes<'a> {
         }
 
         for volume in view.all::<Volume>() {
-            // Operators choose the labels, so a label counts only if it matches the name.
+            // A volume's stack label comes from a mount, in which an operator can name any stack.
+            // It is therefore trusted only if the volume's name has the prefix of that stack.
             let name = volume.name();
             let owner = stack_name(volume);
             if stack::strip_prefix(name, owner).is_some() && !client.may_change(owner) {
-                volumes.foreign_managed.insert(name, ());
+                volumes.foreign_volumes.insert(name, ());
             }
         }
         volumes
@@ -171,9 +187,10 @@ impl<'a> ProtectedVolumes<'a> {
 /// Index keyed by volume name. A template name matches every name that starts with its literal
 /// prefix.
 struct NameIndex<'a, T> {
-    /// Entries keyed by plain name or literal prefix.
+    /// All entries, keyed by the plain name or by the literal prefix of the template.
     literals: BTreeMap<&'a str, T>,
-    /// Template entries keyed by prefix length, then by prefix.
+    /// The templates again, grouped by the length of their literal prefix. A search then needs one
+    /// lookup for each length.
     templates: BTreeMap<usize, BTreeMap<&'a str, T>>,
 }
 
@@ -202,7 +219,9 @@ impl<'a, T: Copy> NameIndex<'a, T> {
     fn find_overlap(&self, name: &str) -> Option<T> {
         let (literal, is_template) = literal_prefix(name);
 
-        // If an entry equals `literal` or starts with it, the first entry from `literal` on does.
+        // Look for the same name or, if `name` is a template, for one that it can expand to:
+        // `db{{...}}` overlaps with `db1`. Such keys sort directly from `literal` on, so the first
+        // one decides.
         let mut following = self.literals.range::<str, _>((Included(literal), Unbounded));
         if let Some((other, value)) = following.next()
             && (*other == literal || (is_template && other.starts_with(literal)))
@@ -210,7 +229,8 @@ impl<'a, T: Copy> NameIndex<'a, T> {
             return Some(*value);
         }
 
-        // Otherwise, look for a template whose literal prefix is a prefix of `literal`.
+        // Look for a template that can expand to `name`: `db{{...}}` overlaps with `db1` and
+        // `db1{{...}}`.
         for (&length, templates) in self.templates.range(..=literal.len()) {
             if let Some(prefix) = literal.get(..length)
                 && let Some(value) = templates.get(prefix)

@@ -55,8 +55,8 @@ pub fn check(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiErro
             check_subnet(network, config, address)
                 .map_err(|error| ApiError::Invalid(format!("{subject} {error}")))?;
 
-            let is_new = !stored.is_some_and(|stored| reserves(stored, network, address));
-            if is_new && let Some(user) = find_user(view, service, network, address) {
+            let was_reserved = stored.is_some_and(|stored| reserves(stored, network, address));
+            if !was_reserved && let Some(user) = find_user(view, service, network, address) {
                 return Err(ApiError::Conflict(format!("{subject} is already in use by {user}")));
             }
         }
@@ -75,22 +75,26 @@ fn check_subnet(
     }
 
     let gateway = match address {
-        IpAddr::V4(address) => IpAddr::V4(check_ipv4(network, address)?),
-        IpAddr::V6(address) => IpAddr::V6(check_ipv6(network, config, address)?),
+        IpAddr::V4(address) => IpAddr::V4(check_ipv4_and_find_gateway(network, address)?),
+        IpAddr::V6(address) => IpAddr::V6(check_ipv6_and_find_gateway(network, config, address)?),
     };
     if address == gateway {
         return Err(AddressError::Gateway);
     }
 
-    let mut excluded = network.spec.iter().flat_map(|spec| &spec.ipam).flat_map(|c| &c.reserved);
-    match excluded.find(|(_, other)| other.parse() == Ok(address)) {
-        Some((owner, _)) => Err(AddressError::Auxiliary(owner.clone())),
+    let ipam = network.spec.iter().flat_map(|spec| &spec.ipam);
+    let mut auxiliary = ipam.flat_map(|config| &config.reserved);
+    match auxiliary.find(|(_, other)| other.parse() == Ok(address)) {
+        Some((name, _)) => Err(AddressError::Auxiliary(name.clone())),
         None => Ok(()),
     }
 }
 
-/// Returns the gateway if the address is a host address in one of the subnets.
-fn check_ipv4(network: &Network, address: Ipv4Addr) -> Result<Ipv4Addr, AddressError> {
+/// Checks that the address is a host address in one of the subnets, and returns the IPv4 gateway.
+fn check_ipv4_and_find_gateway(
+    network: &Network,
+    address: Ipv4Addr,
+) -> Result<Ipv4Addr, AddressError> {
     let configured = network.configured_subnets();
     let subnets = if configured.is_empty() { network.subnets() } else { configured };
     let Some(first) = subnets.first() else {
@@ -104,12 +108,14 @@ fn check_ipv4(network: &Network, address: Ipv4Addr) -> Result<Ipv4Addr, AddressE
         return Err(AddressError::NotIpv4Host(*subnet));
     }
 
-    let lowest = Ipv4Addr::from_bits(first.network().to_bits() | 1);
-    Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(lowest))
+    // Without an allocated or configured gateway, the first host address becomes the gateway.
+    let first_host = Ipv4Addr::from_bits(first.network().to_bits() | 1);
+    Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(first_host))
 }
 
-/// Returns the gateway if the address is in the subnet and cannot be derived for another endpoint.
-fn check_ipv6(
+/// Checks that the address is in the subnet and cannot be derived for another endpoint, and returns
+/// the IPv6 gateway.
+fn check_ipv6_and_find_gateway(
     network: &Network,
     config: &NetworkAttachmentConfig,
     address: Ipv6Addr,
@@ -133,8 +139,8 @@ fn check_ipv6(
         return Err(AddressError::DerivedFromIpv4(ipv4));
     }
 
-    let lowest = Ipv6Addr::from_bits(net.network().to_bits() | 1);
-    Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(lowest))
+    let first_host = Ipv6Addr::from_bits(net.network().to_bits() | 1);
+    Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(first_host))
 }
 
 /// Returns whether `address` is in a subnet of the network, now or after a later allocation.
@@ -150,15 +156,18 @@ fn gateways(network: &Network) -> impl Iterator<Item = &String> {
     [&network.gateway, &network.gateway6].into_iter().chain(requested)
 }
 
+/// Returns whether the service's spec has `address` as a static address in `network`.
 fn reserves(service: &Service, network: &Network, address: IpAddr) -> bool {
     let config = service.task_spec().and_then(|spec| spec.static_attachment(&network.id));
     config.is_some_and(|config| config.static_addresses().any(|other| other == address))
 }
 
 /// Describes the object that has the address and is not about to release it. The tasks of `service`
-/// pass it on.
+/// itself do not count, because they pass the address on to their replacements.
 fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr) -> Option<String> {
-    let is_match = |id: &str, other: &str| id == network.id && other.parse() == Ok(address);
+    let is_match = |network_id: &str, other_address: &str| {
+        network_id == network.id && other_address.parse() == Ok(address)
+    };
 
     for other in view.all::<Service>() {
         if !other.networks().iter().any(|config| config.target == network.id) {

@@ -15,7 +15,7 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
     let is_stopped = stored.is_stopped();
 
-    // The stable version of a canary release is still running.
+    // Returning to the stable version of a canary release starts nothing new: it is still running.
     if !is_stopped
         && stored.canary.is_some()
         && has_same_template(stored.previous_spec.as_ref(), spec)
@@ -23,20 +23,31 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
         return false;
     }
 
-    // The leader must be able to renew the certificate of the cluster registry.
+    // The leader updates the cluster registry to renew its certificate. That must remain possible
+    // under any policy, as long as the images stay the same.
     if stack::is_system(stored.labels())
         && stored.spec.as_ref().and_then(image_names) == image_names(spec)
     {
         return false;
     }
 
-    // Any update resumes a paused one, and runs a job again.
+    // Any update resumes a paused update. It also runs a job again, unless the job waits for its
+    // schedule.
     let remains_scheduled = stored.schedule().is_some() && spec.schedule.is_some();
-    let starts_tasks = stored.is_update_paused() || (stored.is_job() && !remains_scheduled);
-    // With autoscaling, a request starts the service.
-    let is_started = is_stopped
-        && (spec.mode != Some(stored.mode()) || spec.autoscale.as_ref() != stored.autoscale());
-    starts_tasks || is_started || !has_same_template(stored.spec.as_ref(), spec)
+    let reruns_job = stored.is_job() && !remains_scheduled;
+    if stored.is_update_paused() || reruns_job {
+        return true;
+    }
+
+    // A stopped service starts when it is scaled up, or when an autoscale rule lets a request wake
+    // it.
+    let changes_scaling =
+        spec.mode != Some(stored.mode()) || spec.autoscale.as_ref() != stored.autoscale();
+    if is_stopped && changes_scaling {
+        return true;
+    }
+
+    !has_same_template(stored.spec.as_ref(), spec)
 }
 
 fn has_same_template(stored: Option<&ServiceSpec>, spec: &ServiceSpec) -> bool {
@@ -45,7 +56,8 @@ fn has_same_template(stored: Option<&ServiceSpec>, spec: &ServiceSpec) -> bool {
 }
 
 fn image_names(spec: &ServiceSpec) -> Option<String> {
-    Some(Vec::from_iter(spec.container()?.images()).join(" "))
+    let images: Vec<&str> = spec.container()?.images().collect();
+    Some(images.join(" "))
 }
 
 /// Admits the images of a service that is about to be written. `view` still shows its stored
@@ -61,7 +73,7 @@ pub fn check(
         admission.admit(view, service)?;
     }
 
-    // Drop the evidence for images that no revision uses.
+    // Drop the results of verifications (the evidence) for images that no revision uses.
     let mut evidence = std::mem::take(&mut service.image_evidence);
     evidence.retain(|image, _| images(service).any(|used| used == image));
     service.image_evidence = evidence;

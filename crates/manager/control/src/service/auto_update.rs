@@ -1,4 +1,7 @@
 //! Applies automatic image updates to services, and records their rollbacks.
+//!
+//! The *declared* image is the one that a user selected. It is remembered across automatic updates,
+//! so that deploying the same declaration again does not undo them.
 
 use swarm_access::error::ApiError;
 use swarm_api::auto_update::{self, set_image};
@@ -23,6 +26,7 @@ pub fn update_image(
 ) -> Result<Service, ApiError> {
     let mut spec = service.spec.clone().unwrap_or_default();
     let previous_image = auto_update::image(&spec).to_owned();
+
     let (declared_image, declared_platforms) = match service.last_auto_update() {
         Some(last) => (last.declared_image.clone(), last.declared_platforms.clone()),
         None => (previous_image.clone(), auto_update::platforms(&spec)),
@@ -32,7 +36,8 @@ pub fn update_image(
     context.admission().pin(&mut spec);
     let mut service = apply_spec(service, spec, now)?;
 
-    // The restrictions of an operator's image apply to its successors.
+    // If an operator selected the image, the limits on where it is fetched from also apply to the
+    // new one.
     if let Some(access) = service.image_access.get(&previous_image).copied() {
         service.image_access.insert(image.to_owned(), access);
     }

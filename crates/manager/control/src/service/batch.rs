@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::id::Id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::{ApiClient, Service};
 use swarm_raft_store::View;
@@ -31,7 +31,7 @@ pub fn check_count(client: Option<&ApiClient>, changes: usize) -> Result<(), Api
 /// The services that a transaction has written so far.
 pub struct BatchLimiter {
     is_limited: bool,
-    ids: BTreeSet<String>,
+    ids: BTreeSet<IdBuf<Service>>,
     list_entries: usize,
 }
 
@@ -53,7 +53,7 @@ impl BatchLimiter {
         }
         let Some(service) = view.get::<Service>(id) else { return Ok(()) };
 
-        if !self.ids.insert(id.into()) {
+        if !self.ids.insert(id.to_owned()) {
             let name = service.name();
             return Err(ApiError::Invalid(format!("the request changes service {name} twice")));
         }

@@ -1,5 +1,9 @@
 //! Admission of canary releases: whether an update starts one, and how it affects one that is in
 //! progress.
+//!
+//! A release compares two versions of a service: the *stable* one, which is its previous spec, and
+//! the *canary*, which is its current spec. It is in progress while `Service::canary` is set, and
+//! passes through *steps* that each send a configured share of the requests to the canary.
 
 use std::collections::BTreeSet;
 
@@ -17,21 +21,27 @@ use crate::operator::ownership::members;
 /// During a release, the previous spec remains the stable one, so that every kind of rollback
 /// restores it.
 pub(super) fn update_state(before: &Service, service: &mut Service) {
-    let fresh = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
+    let first_step = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
+
     let Some(mut state) = service.canary.take() else {
-        let starts = service.canary_config().is_some()
+        // No release is in progress.
+        let starts_release = service.canary_config().is_some()
             && is_new_version(before.spec.as_ref(), service.spec.as_ref())
             && obstacle(before).is_none()
             && service.replicas() != Some(0);
-        service.canary = starts.then_some(fresh);
+        if starts_release {
+            service.canary = Some(first_step);
+        }
         return;
     };
 
-    // An update that restores the stable version is an ordinary change of the spec.
+    // An update that restores the stable version ends the release, and is rolled out as usual.
     if !is_new_version(before.previous_spec.as_ref(), service.spec.as_ref()) {
         return;
     }
 
+    // Replacing the spec has made the old canary the previous spec. Put the stable one back, with
+    // the new number of replicas.
     let mut stable = before.previous_spec.clone().unwrap_or_default();
     if service.replicas() != before.replicas() {
         stable.mode = Some(service.mode());
@@ -43,14 +53,18 @@ pub(super) fn update_state(before: &Service, service: &mut Service) {
     let steps_before = before.canary_config().map(|config| &config.steps);
     if service.spec_version != before.spec_version || steps != steps_before {
         // New tasks or new steps restart the release.
-        state = fresh;
+        state = first_step;
     } else if before.is_update_paused() {
         // An update resumes a paused release at its current step.
-        state = CanaryState { step: state.step, percent: state.percent, ..fresh };
+        state = CanaryState { step: state.step, percent: state.percent, ..first_step };
     } else {
         service.update_status.clone_from(&before.update_status);
     }
-    service.canary = service.canary_config().is_some().then_some(state);
+
+    // An update that removes the canary settings ends the release.
+    if service.canary_config().is_some() {
+        service.canary = Some(state);
+    }
 }
 
 /// Returns whether the tasks differ in more than their placement or a forced restart.

@@ -32,6 +32,7 @@ impl<'a> ServiceApplier<'a> {
     }
 
     /// Updates the service that has the name of `desired`, or creates it with the ID of `desired`.
+    /// The result has no action if the spec is unchanged.
     pub fn apply(
         &mut self,
         tx: &mut Transaction,
@@ -65,14 +66,16 @@ impl<'a> ServiceApplier<'a> {
                 if !is_noop || update.request.registry_auth.is_some() {
                     update.execute(self.context, tx, self.now)?;
                 }
-                (id, (!is_noop).then_some(ChangeAction::Updated))
+                let action = if is_noop { None } else { Some(ChangeAction::Updated) };
+                (id, action)
             }
         };
 
         self.limiter.add(tx.view(), Id::new(&id))?;
 
-        // An admin who restores a spec that an operator wrote must not lift the operator's
-        // restrictions.
+        // In a rollback, `desired` carries the restrictions on images and DNS names that applied to
+        // the restored spec. If an operator wrote that spec and an admin restores it, they must
+        // apply again, although an admin's change would normally lift them.
         let restores_restrictions = action.is_some()
             && restricted_client(self.context.client.as_ref()).is_none()
             && (dns_scope.is_some() || !image_access.is_empty());

@@ -32,8 +32,9 @@ pub fn update_records(
         .collect();
 
     for image in added {
-        // Admission may have pinned the reference that the client selected to a digest. The record
-        // is decided for the selected reference, and then copied to the pinned one.
+        // The trust policy may have replaced the tag that the client selected with a digest, so
+        // `image` can differ from `selected`. The access is decided for `selected`, and then copied
+        // to `image`.
         let selected = context.admission().unpinned(&image).unwrap_or_else(|| image.clone());
 
         if !stored_images.contains(&selected.as_str()) {
@@ -71,10 +72,10 @@ fn record_operator_image(
     image: &str,
 ) -> Result<(), ApiError> {
     let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let current = stored.into_iter().flat_map(current_images);
-    let is_same_repository = current.filter_map(|i| ImageRef::parse(i).ok()).any(|current| {
-        current.registry == parsed.registry && current.repository == parsed.repository
-    });
+    let stored_images = stored.into_iter().flat_map(current_images);
+    let is_same_repository = stored_images
+        .filter_map(|image| ImageRef::parse(image).ok())
+        .any(|old| old.registry == parsed.registry && old.repository == parsed.repository);
 
     if stored.is_some() && !is_same_repository {
         // The credentials may belong to an admin and grant access beyond the original repository.
@@ -85,6 +86,8 @@ fn record_operator_image(
         return Ok(());
     }
 
+    // An operator may use a repository of the cluster registry that is not allowed for it only if
+    // the service already runs an image from there.
     let rule = image_rule(view)?;
     let access = rule.access(operator, &parsed);
     let is_foreign = access == ImageAccess::Registry && rule.is_in_cluster_registry(&parsed);
@@ -105,7 +108,7 @@ pub fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
     Ok(ImagePolicy {
         registry_hosts: cluster.registry.as_ref().map_or(&[], |registry| &registry.hosts),
-        stacks: Stacks::from_view(view).nested_in("").collect(),
+        stacks: Stacks::from_view(view).names().collect(),
     })
 }
 

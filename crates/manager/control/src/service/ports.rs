@@ -37,8 +37,8 @@ impl<'p> PublishedPorts<'p> {
     }
 }
 
-/// Rejects the data path ports and ports used by manager daemons. Ports reported by workers only
-/// cause a [`daemon_port_warning`].
+/// Rejects the ports of the overlay networks and of the managers' daemons. The daemon ports of
+/// workers only cause a [`daemon_port_warning`].
 fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path_port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
@@ -54,13 +54,13 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
             return Err(ApiError::Conflict(message));
         }
 
-        if let Some((node, purpose)) =
-            managers.iter().find_map(|n| Some((n, daemon_port_purpose(n, port)?)))
-        {
-            return Err(ApiError::Conflict(format!(
-                "port {number}/tcp cannot be published: node {} uses it for {purpose}",
-                node.hostname()
-            )));
+        for node in &managers {
+            if let Some(purpose) = daemon_port_purpose(node, port) {
+                return Err(ApiError::Conflict(format!(
+                    "port {number}/tcp cannot be published: node {} uses it for {purpose}",
+                    node.hostname()
+                )));
+            }
         }
     }
     Ok(())
@@ -99,8 +99,11 @@ pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
 /// port, because the scheduler places them on different nodes. Ports already present in `before`
 /// are not rechecked against nodes.
 pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiError> {
-    let Some(spec) = view.get::<Service>(id).and_then(|s| s.spec.as_ref()) else { return Ok(()) };
-    let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|p| p.published != 0).collect();
+    let Some(service) = view.get::<Service>(id) else { return Ok(()) };
+    let Some(spec) = &service.spec else { return Ok(()) };
+
+    // Ports without a number are assigned later, and cannot conflict.
+    let fixed: Vec<&PortConfig> = spec.ports().iter().filter(|port| port.published != 0).collect();
     if fixed.is_empty() {
         return Ok(());
     }
@@ -110,7 +113,10 @@ pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(
         existing.insert(port);
     }
     let mut added = fixed.clone();
-    added.retain(|port| !existing.conflicts(port).any(|old| old == *port));
+    added.retain(|port| {
+        let was_published = existing.conflicts(port).any(|old| old == *port);
+        !was_published
+    });
     check_reserved(view, &added)?;
 
     let mut requested = PublishedPorts::default();
@@ -119,7 +125,7 @@ pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(
     }
 
     let name = spec.name();
-    for other in view.all::<Service>().filter(|s| s.id() != id) {
+    for other in view.all::<Service>().filter(|other| other.id() != id) {
         for used in other.reserved_ports() {
             if let Some(port) =
                 requested.conflicts(used).find(|port| port::conflicts_in_cluster(port, used))

@@ -21,28 +21,29 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
     resolve_networks(view, &mut spec)?;
     restore_credentials(view, &mut spec)?;
 
-    let mut file_bytes = 0;
-    let mut variable_sources = BTreeSet::new();
-    if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
+    let mut total_bytes = 0;
+    let mut secrets_in_variables = BTreeSet::new();
+    if let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) {
         for secret in &mut container.secrets {
             let stored = by_id_or_name::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
-            // A task receives a secret once, however many variables it sets.
-            if secret.env.is_none() || variable_sources.insert(&stored.id) {
-                file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
+            // A task receives a secret once, however many environment variables it sets.
+            let is_counted = secret.env.is_some() && !secrets_in_variables.insert(&stored.id);
+            if !is_counted {
+                total_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
             }
             set_reference(stored, &mut secret.secret_id, &mut secret.secret_name);
         }
 
         for config in &mut container.configs {
             let stored = by_id_or_name::<Config>(view, &config.config_id, &config.config_name)?;
-            file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
+            total_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
             set_reference(stored, &mut config.config_id, &mut config.config_name);
         }
     }
 
-    if file_bytes > limits::MAX_TASK_FILE_BYTES {
+    if total_bytes > limits::MAX_TASK_FILE_BYTES {
         return Err(ApiError::Invalid(format!(
-            "service {}: its secrets and configs total {file_bytes} bytes; the limit is {}",
+            "service {}: its secrets and configs total {total_bytes} bytes; the limit is {}",
             spec.name(),
             limits::MAX_TASK_FILE_BYTES
         )));
@@ -58,7 +59,7 @@ pub fn check_variables(
 ) -> Result<(), ApiError> {
     let Some(container) = spec.container() else { return Ok(()) };
 
-    // An error would reveal properties of the data.
+    // The errors below describe the data of a secret, so first check that the client may use it.
     for (reference, _) in env_secret::references(container) {
         if let Some(secret) = view.get::<Secret>(reference.secret_id()) {
             check_readable(client, secret)?;
@@ -73,8 +74,10 @@ pub fn check_variables(
     Ok(())
 }
 
-/// Completes a reference. One that predates an update of the data keeps its name, because a change
-/// would replace the tasks.
+/// Fills in the ID and name of a reference to `stored`.
+///
+/// A reference that already has both keeps its name. When the data of `key` is updated, the old
+/// version is renamed to `key.old`, and following that rename would needlessly replace the tasks.
 fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     if id.is_empty() || name.is_empty() {
         stored.name().clone_into(name);
@@ -128,6 +131,7 @@ fn by_id_or_name<'a, T: SecretOrConfig>(
         Err(error) => return Err(error.into()),
     };
 
+    // The name must match too, although an update of the data may have renamed the object since.
     if has_id_and_name && stored.name() != name && stored.version_of() != name {
         return Err(ApiError::Invalid(format!("{noun} not found: {name}")));
     }

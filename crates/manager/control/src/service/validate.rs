@@ -23,6 +23,7 @@ mod volume_policy;
 
 pub use self::limits::count_list_entries;
 
+const NANO_CPUS_PER_CPU: f64 = 1e9;
 /// Minimum CPU limit or reservation: 0.001 CPUs.
 const MIN_NANO_CPUS: i64 = 1_000_000;
 /// Minimum memory in bytes that a container needs to start.
@@ -32,8 +33,8 @@ const MAX_DURATION_SECS: i64 = 10 * 365 * 24 * 3600;
 /// Maximum count of a generic resource.
 const MAX_GENERIC_RESOURCE_COUNT: i64 = 1_000_000_000;
 
-/// Applies defaults to a spec and validates it. `allow_unrunnable` accepts a spec whose tasks every
-/// node rejects.
+/// Applies defaults to a spec and validates it. If `allow_unrunnable` is set, accepts a well-formed
+/// spec even if every node would reject its tasks.
 pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
     name::validate_service(&name).map_err(invalid)?;
@@ -239,7 +240,7 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
         if amount.nano_cpus != 0 && amount.nano_cpus < MIN_NANO_CPUS {
             return Err(ApiError::Invalid(format!(
                 "invalid cpu value {}: must be at least 0.001",
-                amount.nano_cpus as f64 / 1e9
+                amount.nano_cpus as f64 / NANO_CPUS_PER_CPU
             )));
         }
         if amount.memory_bytes != 0 && amount.memory_bytes < MIN_MEMORY_BYTES {
@@ -272,11 +273,12 @@ fn check_placement(placement: Option<&Placement>) -> Result<(), ApiError> {
 
 fn check_log_driver(driver: Option<&LogDriver>) -> Result<(), ApiError> {
     use log_driver::LogDriverError;
-    match driver.map(log_driver::check) {
-        Some(Err(error @ (LogDriverError::Driver(_) | LogDriverError::Unsupported(_)))) => {
-            Err(ApiError::Unsupported(error.to_string()))
+
+    let Some(driver) = driver else { return Ok(()) };
+    log_driver::check(driver).map_err(|error| match error {
+        LogDriverError::Driver(_) | LogDriverError::Unsupported(_) => {
+            ApiError::Unsupported(error.to_string())
         }
-        Some(Err(error)) => Err(invalid(error)),
-        None | Some(Ok(())) => Ok(()),
-    }
+        _ => invalid(error),
+    })
 }

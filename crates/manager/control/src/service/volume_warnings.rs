@@ -7,6 +7,7 @@ use swarm_spec::volume::{claim, policy};
 
 use crate::context::ControlContext;
 use crate::operator;
+use crate::volume::users::FIRST_SLOT;
 
 /// Returns the warnings for a service that was created or updated. `before` is the state that
 /// preceded the change.
@@ -18,7 +19,8 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
 
     for name in &old_names {
         let Some(mount) = claim::find_mount(service, name) else { continue };
-        if is_managed(before, name) && !mount.read_only && !names.contains(name) {
+        let is_still_stateful = names.contains(name);
+        if is_managed(before, name) && !mount.read_only && !is_still_stateful {
             warnings.push(format!(
                 "tasks no longer follow the managed volume {name}: each node gets a separate \
                  volume, which may be empty"
@@ -53,10 +55,11 @@ fn is_managed(view: &View, name: &str) -> bool {
     view.by_name::<Volume>(name).is_some()
 }
 
-/// Returns the volumes that make the first slot stateful. It represents the other slots.
+/// Returns the names of the volumes that the service's tasks follow from node to node. The first
+/// slot represents the others.
 fn stateful_names(service: &Service) -> Vec<String> {
     let Some(spec) = service.task_spec() else { return Vec::new() };
-    claim::claims(service, spec, 1)
+    claim::claims(service, spec, FIRST_SLOT)
         .into_iter()
         .filter(claim::Claim::is_stateful)
         .map(|claim| claim.name)
@@ -89,6 +92,8 @@ fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
     ))
 }
 
+/// Returns whether the data of `copy` is on its node, and no `Volume` object tracks it.
 fn is_unmanaged(view: &View, copy: &LocalVolume) -> bool {
-    !copy.external && copy.volume_id().is_none_or(|id| view.get_including_deleted(id).is_none())
+    let is_tracked = copy.volume_id().is_some_and(|id| view.get_including_deleted(id).is_some());
+    !copy.external && !is_tracked
 }

@@ -41,8 +41,9 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
     warnings
 }
 
-/// Warns if an update adds a route to a single replica that remains stop-first, although its tasks
-/// could overlap. `before` is the state that preceded the update.
+/// Warns if an update adds a route to a service whose updates interrupt requests: it has a single
+/// replica and stops it first, although the old and the new task could run at the same time.
+/// `before` is the state that preceded the update.
 pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
     let old = before.get::<Service>(service.id())?.spec.as_ref()?;
     let new = service.spec.as_ref()?;
@@ -59,13 +60,15 @@ pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
         && old.update.as_ref()?.order() == UpdateOrder::StopFirst
         && new.update.as_ref()?.order() == UpdateOrder::StopFirst
         && new.default_update_order() == UpdateOrder::StartFirst;
-    is_avoidable.then(|| {
-        format!(
-            "service {}: updates stop its only task first, so requests can fail: use \
-             --update-order start-first",
-            new.name()
-        )
-    })
+    if !is_avoidable {
+        return None;
+    }
+
+    Some(format!(
+        "service {}: updates stop its only task first, so requests can fail: use --update-order \
+         start-first",
+        new.name()
+    ))
 }
 
 /// Warns about the violations of the trust policy that did not prevent the change.
@@ -100,6 +103,8 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
         if view.all::<Node>().any(|node| constraint.matches(node)) {
             continue;
         }
+        // A constraint that no node could ever satisfy gets the more specific message of the
+        // parser.
         warnings.push(match Constraint::parse_satisfiable(&constraint.to_string()) {
             Ok(_) => format!("no node satisfies the constraint {constraint}: {effect}"),
             Err(error) => format!("{effect}: {error}"),
@@ -157,7 +162,9 @@ fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
         return None;
     }
 
-    let [window, delay, needed] = [window, delay, needed].map(duration::format);
+    let window = duration::format(window);
+    let delay = duration::format(delay);
+    let needed = duration::format(needed);
     Some(format!(
         "the limit of {attempts} restarts is never reached: the window is {window}, but \
          {attempts} restarts {delay} apart take {needed}; increase or remove the window"

@@ -1,5 +1,8 @@
 //! Deploys and rolls back stacks. Both plan against the view of their transaction, so concurrent
 //! requests are serialized.
+//!
+//! A deployment is either manual or a *sync*, which the controller of a stack that follows a Git
+//! repository sends for a commit. *Files* are the stack's secrets and configs.
 
 use std::collections::BTreeSet;
 
@@ -46,15 +49,15 @@ async fn apply_in_phase(
     let stack = declare(context, request.spec, request.keep_omitted_files).await?;
     let sync = request.sync.as_ref();
 
-    let result =
-        commit(context, &stack.name, &request.expected_state, sync.map(Effect::Sync), |writer| {
-            let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
+    let effect = sync.map(FollowEffect::Sync);
+    let result = commit(context, &stack.name, &request.expected_state, effect, |writer| {
+        let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
 
-            follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
-            let origin = deploy(writer, &stack, request.prune, phase)?;
-            Ok(Origin { commit: attempt.commit.clone(), ..origin })
-        })
-        .await?;
+        follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
+        let origin = deploy(writer, &stack, request.prune, phase)?;
+        Ok(Origin { commit: attempt.commit.clone(), ..origin })
+    })
+    .await?;
     Ok(ApplyStackResponse { result: Some(result) })
 }
 
@@ -64,7 +67,8 @@ pub async fn upload(
     context: &ControlContext,
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
-    let stack = declare(context, request.spec, false).await?;
+    let keep_omitted_files = false;
+    let stack = declare(context, request.spec, keep_omitted_files).await?;
 
     context
         .write_idempotent(|tx| {
@@ -77,6 +81,7 @@ pub async fn upload(
     Ok(UploadStackFilesResponse {})
 }
 
+/// Authorizes, decrypts and validates the spec of a request.
 async fn declare(
     context: &ControlContext,
     spec: Option<StackSpec>,
@@ -97,7 +102,7 @@ pub async fn roll_back(
 
     // Without the suspension, the next sync would undo the rollback.
     let reason = format!("rolled back by {}", context.user);
-    let effect = Some(Effect::Suspend(&reason));
+    let effect = Some(FollowEffect::Suspend(&reason));
 
     let result = commit(context, &request.stack, &request.expected_state, effect, |writer| {
         restore(writer, request.revision)
@@ -108,7 +113,7 @@ pub async fn roll_back(
 
 /// The effect of a change on a stack that follows a repository.
 #[derive(Clone, Copy)]
-enum Effect<'a> {
+enum FollowEffect<'a> {
     /// The change completes this sync.
     Sync(&'a SyncAttempt),
     /// The change suspends following, for this reason.
@@ -121,7 +126,7 @@ async fn commit(
     context: &ControlContext,
     stack: &str,
     expected_state: &str,
-    effect: Option<Effect<'_>>,
+    effect: Option<FollowEffect<'_>>,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
@@ -134,8 +139,8 @@ async fn commit(
         let StackWriter { services, mut warnings, .. } = writer;
 
         let transition = effect.map(|effect| match effect {
-            Effect::Sync(attempt) => Transition::Applied(attempt, revision),
-            Effect::Suspend(reason) => Transition::Suspend(reason),
+            FollowEffect::Sync(attempt) => Transition::Applied(attempt, revision),
+            FollowEffect::Suspend(reason) => Transition::Suspend(reason),
         });
         warnings.extend(follow::record_change(context, tx, stack, transition)?);
 
@@ -178,6 +183,7 @@ fn add_service_warnings(
     }
 }
 
+/// Writes the declared objects. Services come last, because they refer to the others.
 fn deploy(
     writer: &mut StackWriter<'_>,
     stack: &DeclaredStack,
@@ -239,9 +245,15 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
             names.insert(recorded.name().to_owned(), current.name().to_owned());
         }
     }
-    let services =
-        manifest.services.iter().map(|service| (with_route_secrets(service.clone(), &names), ""));
-    write_services(writer, services.collect(), true)?;
+
+    // A revision has no positions in a stack file for errors to refer to.
+    let location = "";
+    let services = manifest
+        .services
+        .iter()
+        .map(|service| (with_route_secrets(service.clone(), &names), location));
+    let prune = true;
+    write_services(writer, services.collect(), prune)?;
 
     service::canary::skip_for_rollback(writer.tx, &view, stack)?;
     service::auto_update::record_rollback(writer.tx, &view, stack)?;
@@ -314,10 +326,13 @@ fn write_services(
         locations.push(location);
     }
 
-    // The features check the services now, so that their errors get the source position.
+    // The checks of the features would run at the end of the transaction anyway. Running them here
+    // too lets their errors name the position in the stack file. `locations` is parallel to
+    // `writer.services`.
     let locate = |id: &str| {
-        let position = writer.services.iter().position(|service| service.id == id);
-        position.and_then(|index| locations.get(index)).map_or("", |text| *text).to_owned()
+        let index = writer.services.iter().position(|service| service.id == id);
+        let location = index.and_then(|index| locations.get(index).copied());
+        location.unwrap_or_default().to_owned()
     };
     writer.context.complete_writes(writer.tx, &locate)?;
 
@@ -325,10 +340,10 @@ fn write_services(
     let view = writer.tx.view();
     for (service, location) in writer.services.iter().zip(locations) {
         if service.action.is_some() {
-            service::ports::check_conflicts(&before, view, Id::new(&service.id))
+            let id = Id::new(&service.id);
+            service::ports::check_conflicts(&before, view, id)
                 .map_err(|error| error.at(location))?;
-            service::addresses::check(&before, view, Id::new(&service.id))
-                .map_err(|error| error.at(location))?;
+            service::addresses::check(&before, view, id).map_err(|error| error.at(location))?;
         }
     }
     Ok(())
@@ -372,6 +387,7 @@ fn revision_changes(
     number: u64,
 ) -> Vec<ObjectChange> {
     let empty = StackManifest::default();
-    let manifests = [number - 1, number].map(|n| revision::find(view, stack, n).unwrap_or(&empty));
-    diff::between_manifests(context.client.as_ref(), stack, manifests)
+    let previous = revision::find(view, stack, number - 1).unwrap_or(&empty);
+    let current = revision::find(view, stack, number).unwrap_or(&empty);
+    diff::between_manifests(context.client.as_ref(), stack, [previous, current])
 }

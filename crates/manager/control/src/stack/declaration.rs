@@ -37,7 +37,8 @@ pub struct DeclaredStack {
 }
 
 impl DeclaredStack {
-    /// Validates `spec` and adds the namespace label to its objects.
+    /// Validates `spec` and adds the namespace label to its objects. If `keep_omitted_files` is
+    /// set, a secret or config without data keeps its current version instead of being invalid.
     pub fn new(
         client: Option<&ApiClient>,
         spec: StackSpec,
@@ -60,6 +61,7 @@ impl DeclaredStack {
                 $declarations.into_iter().map(|declaration| {
                     let mut spec = declaration.spec.unwrap_or_default();
                     add_label(&mut spec.annotations, &name);
+                    // A client sends a large file separately, and only its digest here.
                     let is_digest = spec.data.is_empty() && !declaration.sha256.is_empty();
                     if is_digest {
                         spec.data = declaration.sha256;
@@ -125,16 +127,20 @@ impl DeclaredStack {
             ))
         });
 
+        // An existing secret or config is never a conflict, because other data becomes a new
+        // version.
         collect_errors(&mut errors, view, &self.secrets, |_| None);
         collect_errors(&mut errors, view, &self.configs, |_| None);
+
         collect_errors(&mut errors, view, &self.services, |current| {
-            (stack_name(current) != stack).then(|| {
-                format!(
-                    "service {} already exists and does not belong to stack {stack}: remove it or \
-                     use a different stack name",
-                    current.name()
-                )
-            })
+            if stack_name(current) == stack {
+                return None;
+            }
+            Some(format!(
+                "service {} already exists and does not belong to stack {stack}: remove it or use \
+                 a different stack name",
+                current.name()
+            ))
         });
 
         if errors.is_empty() { Ok(()) } else { Err(ApiError::Conflict(errors.join("\n"))) }
@@ -146,7 +152,8 @@ fn add_label(annotations: &mut Option<Annotations>, stack: &str) {
 }
 
 fn validate_file<T: secret_config::SecretOrConfig>(file: T) -> Result<T, ApiError> {
-    secret_config::validate(&file).map(|()| file)
+    secret_config::validate(&file)?;
+    Ok(file)
 }
 
 /// Applies `validate` to every object that is not external, and rejects duplicate names.
@@ -194,10 +201,11 @@ fn collect_errors<T: Stored>(
         let noun = T::NOUN;
         let name = object.name();
         let is_network = T::KIND == Kind::Network;
+        let is_predefined = is_network && name::is_predefined_network(name);
 
-        let message = match (view.by_name::<T>(name), external) {
-            (Some(current), false) => conflict(current),
-            (None, true) if !(is_network && name::is_predefined_network(name)) => {
+        let message = match view.by_name::<T>(name) {
+            Some(current) if !external => conflict(current),
+            None if *external && !is_predefined => {
                 let file = if is_network { "" } else { " FILE" };
                 Some(format!(
                     "{noun} \"{name}\" is declared as external, but could not be found: create it \

@@ -12,16 +12,17 @@ use super::file::StackFile;
 use super::manifest::declared_state;
 use crate::operator::restricted_client;
 
-/// Compares two manifests of `stack`. Volume credentials are visible only to admins, and the values
-/// of environment variables only to clients that may change the stack.
+/// Compares two manifests of `stack`, the older one first. Volume credentials are visible only to
+/// admins, and the values of environment variables only to clients that may change the stack.
 pub fn between_manifests(
     client: Option<&ApiClient>,
     stack: &str,
     manifests: [&StackManifest; 2],
 ) -> Vec<ObjectChange> {
-    let Some(client) = restricted_client(client) else { return compare(manifests, fields) };
-    let mut changes =
-        compare(manifests, |before, after| fields(&redacted_spec(before), &redacted_spec(after)));
+    let Some(client) = restricted_client(client) else { return compare(manifests, changed_fields) };
+    let mut changes = compare(manifests, |before, after| {
+        changed_fields(&redacted_spec(before), &redacted_spec(after))
+    });
 
     if !client.may_change(stack) {
         let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
@@ -71,9 +72,11 @@ pub fn between_views(
 
 /// Returns the names of the objects that differ.
 pub fn changed_names(manifests: [&StackManifest; 2]) -> Vec<String> {
-    compare(manifests, |_, _| Vec::new()).into_iter().map(|change| change.name).collect()
+    let skip_fields = |_: &ServiceSpec, _: &ServiceSpec| Vec::new();
+    compare(manifests, skip_fields).into_iter().map(|change| change.name).collect()
 }
 
+/// Returns the objects that differ. `service_fields` lists the changed fields of a service.
 fn compare(
     manifests: [&StackManifest; 2],
     service_fields: impl Fn(&ServiceSpec, &ServiceSpec) -> Vec<FieldChange>,
@@ -96,9 +99,9 @@ fn compare(
         specs.filter_map(|spec| Some((spec.annotations.as_ref()?.name.as_str(), spec))).collect()
     });
 
-    let mut changes = compare_kind(Kind::Network, networks, fields);
-    changes.extend(compare_kind(Kind::Secret, specs!(secrets), fields));
-    changes.extend(compare_kind(Kind::Config, specs!(configs), fields));
+    let mut changes = compare_kind(Kind::Network, networks, changed_fields);
+    changes.extend(compare_kind(Kind::Secret, specs!(secrets), changed_fields));
+    changes.extend(compare_kind(Kind::Config, specs!(configs), changed_fields));
     changes.extend(compare_kind(Kind::Service, specs!(services), service_fields));
     changes
 }
@@ -106,7 +109,7 @@ fn compare(
 fn compare_kind<S: PartialEq>(
     kind: Kind,
     [before, after]: [BTreeMap<&str, &S>; 2],
-    fields: impl Fn(&S, &S) -> Vec<FieldChange>,
+    compare_fields: impl Fn(&S, &S) -> Vec<FieldChange>,
 ) -> Vec<ObjectChange> {
     let names: BTreeSet<&str> = before.keys().chain(after.keys()).copied().collect();
 
@@ -114,7 +117,7 @@ fn compare_kind<S: PartialEq>(
     for name in names {
         let (action, fields) = match (before.get(name), after.get(name)) {
             (old, new) if old == new => continue,
-            (Some(old), Some(new)) => (ChangeAction::Updated, fields(old, new)),
+            (Some(old), Some(new)) => (ChangeAction::Updated, compare_fields(old, new)),
             (Some(_), None) => (ChangeAction::Removed, Vec::new()),
             (None, _) => (ChangeAction::Created, Vec::new()),
         };
@@ -128,11 +131,11 @@ fn compare_kind<S: PartialEq>(
     changes
 }
 
-/// Returns the changed fields. The ID in a reference is omitted if the name has also changed.
-fn fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
+fn changed_fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
     let mut fields = spec_diff::diff(before, after);
 
-    let renamed = fields.iter().filter_map(|f| f.path.strip_suffix("_name"));
+    // If `secret_name` has changed, the change of `secret_id` next to it adds no information.
+    let renamed = fields.iter().filter_map(|field| field.path.strip_suffix("_name"));
     let ids: BTreeSet<String> = renamed.map(|prefix| format!("{prefix}_id")).collect();
     fields.retain(|field| !ids.contains(&field.path));
     fields

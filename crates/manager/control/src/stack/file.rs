@@ -13,7 +13,7 @@ pub trait StackFile: SecretOrConfig {
     fn without_data(&self) -> Self;
     /// Returns a copy with other data.
     fn with_data(&self, data: &[u8]) -> Self;
-    /// Marks the object as a version of `base`.
+    /// Records that the object is a version of the secret or config that was declared as `base`.
     fn set_version_of(&mut self, base: &str);
     /// Changes the name.
     fn rename(&mut self, name: &str);
@@ -35,6 +35,8 @@ pub trait StackFile: SecretOrConfig {
     }
 }
 
+/// Implements [`StackFile`]. `$refs` is the container's list of references to this kind, and `$id`
+/// and `$name` are the fields of such a reference.
 macro_rules! impl_stack_file {
     ($type:ident, $spec:ident, $refs:ident, $id:ident, $name:ident) => {
         impl StackFile for $type {

@@ -9,7 +9,8 @@ use super::sync_status::{self, Transition};
 use crate::context::ControlContext;
 use crate::service::warnings::trust_violations;
 
-/// Index of the new sync ID among the IDs of a request. The objects of a deployment never reach it.
+/// Index of the new sync ID among the IDs that a request generates. The objects of a deployment
+/// count up from 0, so none of them gets the same ID.
 const SYNC_ID_INDEX: usize = usize::MAX;
 
 /// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since
@@ -32,8 +33,8 @@ pub fn check_attempt(
     Ok(())
 }
 
-/// Records a deployment or rollback if the stack is followed. Returns a warning about its effect on
-/// following.
+/// Records a deployment or rollback if the stack is followed. `transition` is `None` for a
+/// deployment that is not a sync. Returns a warning about the effect on following.
 pub(super) fn record_change(
     context: &ControlContext,
     tx: &mut Transaction,
@@ -44,8 +45,9 @@ pub(super) fn record_change(
 
     match transition {
         None => {
-            let is_manual = !is_controller(context.client.as_ref(), name);
-            if !is_manual || follow.state() == SyncState::Suspended {
+            if is_controller(context.client.as_ref(), name)
+                || follow.state() == SyncState::Suspended
+            {
                 return Ok(None);
             }
             Ok(Some(format!(
@@ -100,11 +102,16 @@ pub fn advance(
 
 /// Returns a followed stack and its state.
 pub fn find<'v>(view: &'v View, name: &str) -> Result<(&'v Stack, &'v StackFollow), ApiError> {
-    let found = view.by_name::<Stack>(name).and_then(|s| Some((s, s.follow.as_ref()?)));
-    found.ok_or_else(|| ApiError::NotFound(format!("stack {name} does not follow a repository")))
+    if let Some(stack) = view.by_name::<Stack>(name)
+        && let Some(follow) = &stack.follow
+    {
+        return Ok((stack, follow));
+    }
+    Err(ApiError::NotFound(format!("stack {name} does not follow a repository")))
 }
 
-/// Returns whether `client` is the controller of `stack`.
+/// Returns whether `client` is the controller of `stack`: the built-in operator that deploys the
+/// commits of its repository.
 pub fn is_controller(client: Option<&ApiClient>, stack: &str) -> bool {
     client.and_then(|client| gitops::controlled_stack(&client.id)) == Some(stack)
 }

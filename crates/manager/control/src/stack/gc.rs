@@ -1,6 +1,8 @@
 //! Garbage-collects the versions of a stack's secrets and configs that can no longer be used. Runs
 //! with every deployment and rollback, so a version that a stopping task still uses is removed by
 //! the next one.
+//!
+//! Only *managed files* are collected: the secrets and configs that a deployment has declared.
 
 use std::collections::BTreeSet;
 
@@ -23,13 +25,15 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
 
     // Forget the files that were removed or have left the stack.
     writer.managed_files.retain(|id| {
-        let owner = view.get::<Secret>(Id::new(id)).map(stack_name);
-        owner.or_else(|| view.get::<Config>(Id::new(id)).map(stack_name)) == Some(stack)
+        let secret_stack = view.get::<Secret>(Id::new(id)).map(stack_name);
+        let config_stack = view.get::<Config>(Id::new(id)).map(stack_name);
+        secret_stack.or(config_stack) == Some(stack)
     });
 
     let mut unused = writer.managed_files.clone();
     for id in references(&view, Some(stack)) {
-        // The first references are usually enough, which avoids a scan of all services and tasks.
+        // References are produced lazily, those of the revisions first. They usually cover all
+        // files, and stopping then avoids a scan of all services and tasks.
         if unused.is_empty() {
             break;
         }
@@ -40,6 +44,7 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
     remove_all::<Config>(writer, &view, &unused)
 }
 
+/// Removes the objects of kind `T` among `ids`, except those that the caller may not change.
 fn remove_all<T: Stored>(
     writer: &mut StackWriter<'_>,
     view: &View,
@@ -54,8 +59,8 @@ fn remove_all<T: Stored>(
     Ok(())
 }
 
-/// Returns the IDs of all secrets and configs that are in use, starting with those of the revisions
-/// of `stack`, or of all stacks if it is `None`.
+/// Returns the IDs of the secrets and configs that revisions, services, tasks and followed stacks
+/// use. If `stack` is set, only its revisions are considered.
 pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<Item = &'a str> {
     let manifests = view
         .all::<StackManifest>()

@@ -19,8 +19,8 @@ pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
         .collect();
 
     for stack in stacks {
-        let stored = tx.view().by_name::<Stack>(&stack);
-        if stored.is_some_and(|s| !awaits_objects(tx, s)) && !has_members(tx.view(), &stack) {
+        let Some(stored) = tx.view().by_name::<Stack>(&stack) else { continue };
+        if !awaits_objects(tx, stored) && !has_members(tx.view(), &stack) {
             remove(tx, &stack)?;
         }
     }
@@ -52,7 +52,8 @@ pub fn remove(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
 fn reduced_stacks<T: Stored>(tx: &Transaction) -> impl Iterator<Item = String> {
     tx.changes::<T>().filter_map(|(before, after)| {
         let stack = stack_name(before?);
-        let remains = after.is_some_and(|o| !o.is_pending_delete() && stack_name(o) == stack);
-        (!remains).then(|| stack.to_owned())
+        let remains =
+            after.is_some_and(|after| !after.is_pending_delete() && stack_name(after) == stack);
+        if remains { None } else { Some(stack.to_owned()) }
     })
 }

@@ -63,19 +63,23 @@ fn select<'a, T: Stored>(
 pub fn declared_state(view: &View, service: &Service) -> Service {
     let mut spec = service.spec.clone().unwrap_or_default();
 
-    // The declared image takes the access record of the automatic update that has replaced it.
-    let access = service.image_access.get(auto_update::image(&spec)).copied();
+    // Undo automatic updates of the image. The access record is looked up first, because it is
+    // stored for the image that runs now, and is then given to the declared image.
+    let main_image_access = service.image_access.get(auto_update::image(&spec)).copied();
     if let Some(last) = service.last_auto_update() {
         auto_update::set_image(&mut spec, &last.declared_image, last.declared_platforms.clone());
     }
 
     let mut spec = without_empty_sections(spec);
+    // Undo autoscaling.
     if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
         mode.replicas = rule.min;
     }
 
     if let Some(task) = &mut spec.task {
+        // Undo forced restarts.
         task.force_update = 0;
+
         // Refer to networks by name, so that a rollback finds one that has been recreated.
         for attachment in &mut task.networks {
             if let Some(network) = view.get_including_deleted::<Network>(attachment.network_id()) {
@@ -90,7 +94,7 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
             image_access.insert(image.to_owned(), *access);
         }
     }
-    if let Some(access) = access {
+    if let Some(access) = main_image_access {
         image_access.insert(auto_update::image(&spec).to_owned(), access);
     }
 
@@ -104,7 +108,10 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
 
 /// Returns whether both manifests describe the same specs.
 pub fn has_same_specs(left: &StackManifest, right: &StackManifest) -> bool {
-    left.services.iter().map(|s| &s.spec).eq(right.services.iter().map(|s| &s.spec))
+    let left_services = left.services.iter().map(|service| &service.spec);
+    let right_services = right.services.iter().map(|service| &service.spec);
+
+    left_services.eq(right_services)
         && left.networks == right.networks
         && left.secrets == right.secrets
         && left.configs == right.configs

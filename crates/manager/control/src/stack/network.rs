@@ -22,7 +22,7 @@ pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), 
             let current = stored.spec.clone().unwrap_or_default();
             keep_equivalent_settings(&mut spec, &current);
 
-            // A network outside of the stack can be used as it is, whatever its labels.
+            // A stack may use an existing network that it does not own, if only the labels differ.
             let is_member = stack_name(&stored) == writer.stack;
             if !is_member {
                 spec.annotations.clone_from(&current.annotations);
@@ -59,6 +59,7 @@ pub fn restore(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<()
             "network {} keeps its current subnets, because their addresses may be in use",
             stored.name()
         ));
+        // `apply` keeps the current subnets of a spec that has none.
         spec.ipam.clear();
     }
     apply(writer, spec)

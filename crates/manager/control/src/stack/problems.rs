@@ -57,7 +57,8 @@ impl Check<View> for Quotas {
 }
 
 fn check_quota(quota: &StackQuotaStatus, report: &mut Report) {
-    // The shared quota limits only operators, but its usage also counts the services of admins.
+    // The quota without a stack name is the shared one. It limits only operators, but its usage
+    // also counts the services of admins, so exceeding it is no problem.
     let stack = &quota.stack;
     if stack.is_empty() {
         return;

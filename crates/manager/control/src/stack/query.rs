@@ -48,6 +48,9 @@ pub async fn get(
     let stored = view.by_name::<Stack>(stack);
     let latest = stored.and_then(|stored| revision::latest_manifest(&view, stored));
     let current = current_manifest(&view, stack);
+
+    // Revision 0 stands for the current objects, which are shown with the Compose files of the
+    // latest revision.
     let (objects, recorded) = match request.revision {
         0 => (&current, latest),
         number => {
@@ -57,9 +60,10 @@ pub async fn get(
     };
 
     // Only admins and the client that sent the Compose files may read them.
-    let client = restricted_client(context.client.as_ref());
-    let readable = recorded
-        .filter(|manifest| client.is_none_or(|client| client.id == manifest.source_client_id));
+    let readable = match (recorded, restricted_client(context.client.as_ref())) {
+        (Some(manifest), Some(client)) if client.id != manifest.source_client_id => None,
+        _ => recorded,
+    };
 
     let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
     Ok(GetStackResponse {
@@ -85,6 +89,7 @@ pub async fn compare(
     let stack = request.stack.as_str();
     require_stack(&view, stack)?;
 
+    // A number of 0 selects the default. A stack with one revision is compared with that one.
     let from = match request.from {
         0 => revision::previous_number(&view, stack).max(1),
         number => number,

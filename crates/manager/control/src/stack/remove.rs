@@ -49,6 +49,8 @@ pub async fn remove(
     Ok(response.unwrap_or_default())
 }
 
+/// Removes the stack's objects of kind `T`, and adds the outcome for each to `response`. An object
+/// that is still in use is reported there, and does not fail the transaction.
 fn remove_members<T: Stored>(
     tx: &mut Transaction,
     stack: &str,

@@ -39,9 +39,10 @@ pub fn record(
     let mut stack = stored.cloned().unwrap_or_else(|| new_stack(writer.new_id(), writer.stack));
 
     if stack.revisions.is_empty() {
-        // Record the state of a stack that existed only as labels, so that its first deployment can
-        // be rolled back.
-        let mut adopted = manifest::capture(before, writer.stack, std::iter::empty());
+        // The stack may already have services, which the Docker CLI has created with the stack's
+        // label. Record them first, so that this deployment can be rolled back.
+        let declared_files = std::iter::empty();
+        let mut adopted = manifest::capture(before, writer.stack, declared_files);
         if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
             adopted.id = writer.new_id();
             let cause = StackRevision { action: "adopt".into(), ..Default::default() };
@@ -74,7 +75,11 @@ pub fn record(
 
 /// Returns a stack without revisions.
 pub fn new_stack(id: String, name: &str) -> Stack {
-    Stack { id, annotations: annotations(name, name), ..Stack::default() }
+    Stack {
+        id,
+        annotations: Some(Annotations { name: name.to_owned(), ..in_stack(name) }),
+        ..Stack::default()
+    }
 }
 
 /// Appends a revision with the action, author and commit of `cause`, and evicts the oldest.
@@ -94,7 +99,7 @@ fn push(
     let created_at = Some(writer.context.clock.now().into());
     let manifest_id = manifest.id.clone();
     stack.revisions.push(StackRevision { number, created_at, changed, manifest_id, ..cause });
-    writer.tx.create(StackManifest { annotations: annotations("", writer.stack), ..manifest })?;
+    writer.tx.create(StackManifest { annotations: Some(in_stack(writer.stack)), ..manifest })?;
 
     let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
     for evicted in stack.revisions.drain(..excess) {
@@ -103,9 +108,10 @@ fn push(
     Ok(())
 }
 
-fn annotations(name: &str, stack: &str) -> Option<Annotations> {
+/// Returns the annotations of an unnamed object that belongs to `stack`.
+fn in_stack(stack: &str) -> Annotations {
     let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
-    Some(Annotations { name: name.to_owned(), labels })
+    Annotations { name: String::new(), labels }
 }
 
 /// Returns the manifest of the latest revision.

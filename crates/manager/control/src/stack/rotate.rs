@@ -1,6 +1,10 @@
 //! Rotates secrets and configs. Stored data is immutable, so new data is stored as a new version
 //! (`NAME-2`, `NAME-3`, ...). Services switch to it through a regular update, which can be rolled
 //! back.
+//!
+//! A declaration has the data itself, only its SHA-256 digest, or neither if the current version is
+//! to be kept. Digests are for large files, which a client sends in separate requests between the
+//! dry run and the deployment; see [`Phase`].
 
 use std::collections::BTreeMap;
 
@@ -25,11 +29,11 @@ pub type VersionNames = BTreeMap<String, String>;
 /// The step of a deployment that selects versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// A digest without a version stands for data that will be uploaded.
+    /// A preview. If no version matches a digest, a placeholder is created for the later upload.
     DryRun,
-    /// Only creates versions, and skips digests.
+    /// Creates versions for the declarations that have data, and changes nothing else.
     Upload,
-    /// Every digest must have a version.
+    /// The actual deployment. Every digest must match a stored version.
     Deploy,
 }
 
@@ -42,10 +46,10 @@ pub fn apply<T: StackFile>(
 ) -> Result<VersionNames, ApiError> {
     let view = writer.tx.view().clone();
     let client = writer.context.client.as_ref();
-    let declared = DeclaredNames::new(declarations.iter().map(|d| d.object.name()));
+    let declared = DeclaredNames::new(declarations.iter().map(|declared| declared.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
     let keeps_any = declarations.iter().any(|declared| declared.is_kept);
-    let current = keeps_any.then(|| current_manifest(&view, writer.stack));
+    let current = if keeps_any { Some(current_manifest(&view, writer.stack)) } else { None };
 
     let mut selected = VersionNames::new();
     for Declared { object, external, location, is_digest, is_kept } in declarations {
@@ -54,9 +58,10 @@ pub fn apply<T: StackFile>(
         }
 
         let base = object.name();
-        let first = view.by_name::<T>(base);
+        let with_base_name = view.by_name::<T>(base);
         if *external {
-            if let Some(stored) = first {
+            // An object that has become external must no longer be garbage-collected.
+            if let Some(stored) = with_base_name {
                 writer.managed_files.remove(stored.id().as_str());
             }
             continue;
@@ -71,7 +76,7 @@ pub fn apply<T: StackFile>(
 
         // As in Docker, an existing object with the declared name joins the stack.
         let mut candidates = versions;
-        candidates.extend(first);
+        candidates.extend(with_base_name);
         // Comparing the data of an object that the caller may not use would let the caller guess
         // it.
         candidates.retain(|file| check_readable(client, *file).is_ok());
@@ -81,7 +86,8 @@ pub fn apply<T: StackFile>(
             candidates.retain(|file| file.has_same_content(object, *is_digest));
         }
 
-        let (id, name) = match candidates.into_iter().max_by_key(|file| file.created_index()) {
+        let newest_match = candidates.into_iter().max_by_key(|file| file.created_index());
+        let (id, name) = match newest_match {
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
@@ -161,7 +167,7 @@ pub fn check_references(view: &View, services: &[Service]) -> Result<(), ApiErro
             require::<Secret>(view, secret.secret_id(), &secret.secret_name)?;
         }
         for config in &container.configs {
-            require::<Config>(view, Id::new(&config.config_id), &config.config_name)?;
+            require::<Config>(view, config.config_id(), &config.config_name)?;
         }
     }
     Ok(())
@@ -182,6 +188,8 @@ fn set_labels<T: StackFile>(
     if stored.labels() == desired.labels() {
         return Ok(());
     }
+
+    // `relabel` requires the stored name, and takes absent data to mean that the data is unchanged.
     let desired = desired.without_data().with_identity(stored.id(), stored.name());
     Ok(writer.tx.update(secret_config::relabel(stored, &desired)?)?)
 }

@@ -1,4 +1,20 @@
-//! State transitions of a followed stack. Pure.
+//! State transitions of a stack that follows a Git repository. This module performs no I/O.
+//!
+//! Users and webhooks request syncs, and the stack's controller performs them and reports back:
+//!
+//! | Transition              | New state                                           |
+//! |-------------------------|-----------------------------------------------------|
+//! | `Restart`               | `Pending`                                           |
+//! | `Redeploy`, `Poll`      | unchanged                                           |
+//! | `Suspend`               | `Suspended`                                         |
+//! | `Applied`               | `Synced`                                            |
+//! | `Reported(Started)`     | `Syncing`                                           |
+//! | `Reported(Rejected)`    | `Failed`                                            |
+//! | `Reported(Interrupted)` | `Retrying`                                          |
+//! | `Reported(Unchanged)`   | `Failed` if that commit was rejected, else `Synced` |
+//!
+//! A sync carries the *sync ID* that the stack had when it started, and is rejected if that ID has
+//! been replaced since. A transition *invalidates* running syncs by replacing the ID.
 
 use swarm_api::time::UnixTime;
 use swarm_rpc::prelude::*;
@@ -27,18 +43,25 @@ pub enum Transition<'a> {
 
 /// Applies `transition`. If it invalidates running syncs, `new_id` becomes the sync ID.
 pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &str, now: UnixTime) {
-    let (is_request, invalidates) = match transition {
-        Transition::Restart | Transition::Redeploy => (true, true),
-        Transition::Poll => (true, false),
-        Transition::Suspend(_) | Transition::Applied(..) => (false, true),
+    let is_request =
+        matches!(transition, Transition::Restart | Transition::Redeploy | Transition::Poll);
+    let invalidates = match transition {
+        Transition::Restart
+        | Transition::Redeploy
+        | Transition::Suspend(_)
+        | Transition::Applied(..) => true,
         // A previous leader may still be deploying a commit that the ref no longer points to.
-        Transition::Reported(_, SyncOutcome::Rejected | SyncOutcome::Unchanged, _) => (false, true),
-        Transition::Reported(..) => (false, false),
+        Transition::Reported(_, SyncOutcome::Rejected | SyncOutcome::Unchanged, _) => true,
+        Transition::Poll | Transition::Reported(..) => false,
     };
 
-    follow.requests += u64::from(is_request);
+    if is_request {
+        follow.requests += 1;
+    }
     if invalidates {
         new_id.clone_into(&mut follow.sync_id);
+        // After a user's request, the next sync deploys its commit even if that was already applied
+        // or rejected. The other invalidating transitions withdraw such a request.
         follow.redeploy = is_request;
     }
 
@@ -102,22 +125,25 @@ fn record(
     })
 }
 
-fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, error: SyncError) -> SyncState {
+/// Stores the details of a reported outcome and returns the new state. `report` has the commit, and
+/// a message if the outcome is a failure.
+fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, report: SyncError) -> SyncState {
     match outcome {
         SyncOutcome::Started => {
-            status.syncing_commit = error.commit;
+            status.syncing_commit = report.commit;
             SyncState::Syncing
         }
         SyncOutcome::Rejected => {
-            status.failure = Some(error);
+            status.failure = Some(report);
             SyncState::Failed
         }
         SyncOutcome::Interrupted => {
-            status.outage = Some(error);
+            status.outage = Some(report);
             SyncState::Retrying
         }
         SyncOutcome::Unchanged => {
-            status.failure.take_if(|failure| failure.commit != error.commit);
+            // A failure is forgotten once the repository has returned to the applied commit.
+            status.failure.take_if(|failure| failure.commit != report.commit);
             if status.failure.is_some() { SyncState::Failed } else { SyncState::Synced }
         }
     }

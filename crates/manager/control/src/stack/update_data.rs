@@ -1,6 +1,9 @@
 //! Replaces the data of a secret or config. The new version takes over the name, so that every
 //! lookup by name finds it. The replaced version is renamed and keeps its ID, by which running
 //! tasks and rollbacks refer to it.
+//!
+//! All versions share a *base name*: `key` for `key`, `key.old` and `key-2`. A version is *stale*
+//! if its data differs from the new data.
 
 use std::collections::BTreeSet;
 
@@ -54,8 +57,8 @@ pub async fn update_data<T: StackFile>(
     }
 }
 
-/// Returns the version that has the name to which `reference` belongs. If a deployment has removed
-/// it, returns the newest.
+/// Returns the current version of the secret or config that `reference` is a version of. That is
+/// the one with the base name or, if a deployment has removed it, the newest.
 pub fn current_version<'v, T: StackFile>(
     view: &'v View,
     reference: &str,
@@ -82,10 +85,15 @@ pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Resul
     let view = tx.view().clone();
     secret_config::remove_one::<T>(tx, reference)?;
 
-    // Clients that remove all objects of a stack pass each ID, and expect each to exist.
+    // Clients that remove all objects of a stack pass each ID, and expect each to exist. A removal
+    // by ID therefore leaves the other versions alone.
     let Some(removed) = view.by_name::<T>(reference) else { return Ok(()) };
+
+    // The versions that deployments have created are left to the stack's garbage collection.
     let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
-    for file in members::<T>(&view, stack_name(removed)).filter(|f| f.version_of() == reference) {
+    for file in
+        members::<T>(&view, stack_name(removed)).filter(|file| file.version_of() == reference)
+    {
         let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id().as_str()));
         if !is_managed && T::services_using(&view, file.id()).is_empty() {
             tx.remove::<T>(file.id())?;
@@ -124,16 +132,17 @@ fn replace<T: StackFile>(
     }
     secret_config::validate(&new)?;
 
+    let is_digest = false;
     let (same, stale): (Vec<&T>, Vec<&T>) =
-        versions.iter().copied().partition(|file| file.has_same_content(&new, false));
+        versions.iter().copied().partition(|file| file.has_same_content(&new, is_digest));
     let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id().as_str()).collect();
-    let users = users(before, &stale);
+    let stale_users = users(before, &stale);
 
     // A version with the same data is reused if it has the name. So is one that a deployment has
     // stored as `NAME-2`, provided that the services use it and none uses other data.
     let existing = same
         .into_iter()
-        .find(|file| file.name() == name || (users.is_empty() && is_deployed(before, *file)));
+        .find(|file| file.name() == name || (stale_users.is_empty() && is_deployed(before, *file)));
     let id = existing.map_or(new.id(), |file| file.id()).to_owned();
     let created = existing.is_none();
     if created {
@@ -142,15 +151,23 @@ fn replace<T: StackFile>(
 
     let mut applier = ServiceApplier::new(context);
     let mut services = Vec::new();
-    for service in &users {
+    for service in &stale_users {
         let desired = retarget::<T>(before, service, &stale, &id, &name);
         services.push(applier.apply(tx, desired)?);
     }
 
     if created || !services.is_empty() {
-        let mut stacks: BTreeSet<&str> = users.iter().map(|service| stack_name(*service)).collect();
+        let mut stacks: BTreeSet<&str> =
+            stale_users.iter().map(|service| stack_name(*service)).collect();
         stacks.extend(versions.iter().map(|file| stack_name(*file)));
-        record(context, tx, before, stacks, &stale, format!("update {} {name}", T::NOUN))?;
+        record_revisions(
+            context,
+            tx,
+            before,
+            stacks,
+            &stale,
+            format!("update {} {name}", T::NOUN),
+        )?;
         remove_unused(tx, &versions, &id)?;
     }
     Ok(UpdateDataResponse { id: id.into(), name, created, services })
@@ -219,7 +236,7 @@ fn retarget<T: StackFile>(
 
 /// Records a revision in each of `stacks` that has a history, so that `stack rollback` restores the
 /// replaced data.
-fn record(
+fn record_revisions(
     context: &ControlContext,
     tx: &mut Transaction,
     before: &View,
@@ -232,6 +249,7 @@ fn record(
         let Some(latest) = revision::latest_manifest(before, stored) else { continue };
 
         let mut writer = StackWriter::new(context, tx, stack);
+        // The request's first ID belongs to the new version, and each stack needs another one.
         writer.manifest_id = context.nth_new_id(1 + index);
         let declared = latest.file_ids().filter(|id| !stale.contains(id));
         writer.declared_files = declared.map(str::to_owned).collect();
@@ -266,7 +284,8 @@ fn remove_unused<T: StackFile>(
     current: &str,
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
-    let used: BTreeSet<&str> = gc::references(&view, None).chain([current]).collect();
+    let only_stack = None;
+    let used: BTreeSet<&str> = gc::references(&view, only_stack).chain([current]).collect();
     let ids = versions.iter().map(|file| file.id());
     for id in ids.filter(|id| !used.contains(id.as_str()) && view.get::<T>(id).is_some()) {
         tx.remove::<T>(id)?;

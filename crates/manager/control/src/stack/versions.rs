@@ -33,7 +33,10 @@ pub fn replaced_name(base: &str, is_used: impl Fn(&str) -> bool) -> String {
 /// Returns the 32-bit FNV-1a hash. The result is persisted in names, so the standard library's
 /// hasher, which may change between Rust releases, cannot be used.
 fn checksum(text: &str) -> u32 {
-    text.bytes().fold(0x811c_9dc5, |sum, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+
+    text.bytes().fold(OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME))
 }
 
 /// Names declared in the Compose files. These are never treated as versions of another name.

@@ -20,7 +20,7 @@ pub struct StackWriter<'a> {
     pub stack: &'a str,
     /// IDs of the secrets and configs that the new revision declares.
     pub declared_files: BTreeSet<String>,
-    /// New value of `Stack::managed_files`.
+    /// New value of `Stack::managed_files`: the secrets and configs that may be garbage-collected.
     pub managed_files: BTreeSet<String>,
     /// ID of the new revision's manifest.
     pub manifest_id: String,

@@ -33,25 +33,33 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
 
     let reason =
         service.update_status.as_ref().map(|status| status.reason.clone()).unwrap_or_default();
+    let is_promoting = service.canary.as_ref().is_some_and(|canary| canary.promote);
+    let is_incomplete = done < total;
+
+    // The first matching arm decides, so the order is the precedence of the states.
     let (state, reason) = match service.update_state() {
-        _ if service.canary.as_ref().is_some_and(|canary| canary.promote) => {
-            (State::Progressing, String::new())
-        }
+        _ if is_promoting => (State::Progressing, String::new()),
         // During an update, the failure action of the service determines the outcome of a task
         // failure.
         UpdateState::Updating => (State::Progressing, reason),
         UpdateState::RollbackStarted => (State::RollingBack, reason),
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
         _ if service.canary.is_some() => (State::Progressing, reason),
-        _ if done < total
-            && let Some(failure) =
-                slots.values().find_map(|tasks| permanent_failure(tasks, &restart)) =>
-        {
-            (State::Failed, failure)
+        // No update is in progress, so the tasks determine the state.
+        update_state => {
+            if is_incomplete
+                && let Some(failure) =
+                    slots.values().find_map(|tasks| permanent_failure(tasks, &restart))
+            {
+                (State::Failed, failure)
+            } else if update_state == UpdateState::RollbackCompleted {
+                (State::RolledBack, reason)
+            } else if is_incomplete {
+                (State::Progressing, reason)
+            } else {
+                (State::Converged, reason)
+            }
         }
-        UpdateState::RollbackCompleted => (State::RolledBack, reason),
-        _ if done < total => (State::Progressing, reason),
-        _ => (State::Converged, reason),
     };
     RolloutStatus { state: state.into(), done, total, reason }
 }
@@ -87,7 +95,14 @@ fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String>
     if restart.condition() == RestartCondition::None {
         return Some(format!("{} (restart condition is none)", last.describe_failure()));
     }
+
+    // The first task is not a restart. A maximum of 0 means that restarts are unlimited.
     let attempts = restart.max_attempts;
-    (attempts > 0 && tasks.len() as u64 > attempts)
-        .then(|| format!("{} (not restarted after {attempts} attempts)", last.describe_failure()))
+    if attempts > 0 && tasks.len() as u64 > attempts {
+        return Some(format!(
+            "{} (not restarted after {attempts} attempts)",
+            last.describe_failure()
+        ));
+    }
+    None
 }

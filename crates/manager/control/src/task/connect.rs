@@ -3,7 +3,7 @@
 //! the network to the service spec for that.
 
 use swarm_access::error::ApiError;
-use swarm_api::id::Id;
+use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_orchestrator::NetworkConnector;
 use swarm_raft_store::View;
@@ -32,7 +32,7 @@ pub async fn connect(
         .await
         .map_err(|error| ApiError::Internal(format!("addresses: {error}")))?;
 
-    let commit = context.write_idempotent(|tx| {
+    let transaction = context.write_idempotent(|tx| {
         let view = tx.view().clone();
         let task = find::task(&view, &request.task)?;
         let network = resolve_attachable(&view, &request.network, task)?;
@@ -46,6 +46,8 @@ pub async fn connect(
         let mut connected = connector
             .connect(&view, task, attachment)
             .map_err(|error| ApiError::Conflict(error.to_string()))?;
+
+        // Allocating the address can also change the network and the node.
         if let Some(network) = connected.network {
             tx.update(network)?;
         }
@@ -54,12 +56,13 @@ pub async fn connect(
         }
 
         dns_scope::restrict_task(context.client.as_ref(), tx, &mut connected.task)?;
-        let task_id = connected.task.id.clone();
+        let task_id = connected.task.id().to_owned();
         tx.update(connected.task)?;
-        Ok((task_id, network.id.clone()))
+        Ok(Written { task_id, network_id: network.id.clone() })
     });
 
-    let (task, network_id) = load_result(context, commit.await?, &request.task, &request.network)?;
+    let (task, network_id) =
+        load_result(context, transaction.await?, &request.task, &request.network)?;
     Ok(ConnectTaskResponse { task: Some(task), network_id })
 }
 
@@ -68,7 +71,7 @@ pub async fn disconnect(
     context: &ControlContext,
     request: DisconnectTaskRequest,
 ) -> Result<DisconnectTaskResponse, ApiError> {
-    let commit = context.write_idempotent(|tx| {
+    let transaction = context.write_idempotent(|tx| {
         let mut task = find::task(tx.view(), &request.task)?.clone();
         let network = tx.view().resolve::<Network>(&request.network)?.clone();
         let name = network.name();
@@ -90,28 +93,36 @@ pub async fn disconnect(
             Some(attachment) => attachment.detaching = true,
         }
         tx.update(task.clone())?;
-        Ok((task.id, network.id))
+        Ok(Written { task_id: task.id().to_owned(), network_id: network.id })
     });
 
-    let (task, network_id) = load_result(context, commit.await?, &request.task, &request.network)?;
+    let (task, network_id) =
+        load_result(context, transaction.await?, &request.task, &request.network)?;
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
-/// Returns the updated task and the network ID, even if an earlier attempt of the request committed
-/// the change.
+/// The task that a transaction has changed, and the network concerned.
+struct Written {
+    task_id: IdBuf<Task>,
+    network_id: String,
+}
+
+/// Returns the updated task and the network ID. `written` is `None` if an earlier attempt of the
+/// request committed the change, in which case the references are resolved again.
 fn load_result(
     context: &ControlContext,
-    committed: Option<(String, String)>,
-    task: &str,
-    network: &str,
+    written: Option<Written>,
+    task_reference: &str,
+    network_reference: &str,
 ) -> Result<(Task, String), ApiError> {
-    match committed {
-        Some((task_id, network_id)) => Ok((context.read_back(Id::new(&task_id))?, network_id)),
-        None => {
-            let view = context.store.view();
-            Ok((find::task(&view, task)?.clone(), view.resolve::<Network>(network)?.id.clone()))
-        }
+    if let Some(Written { task_id, network_id }) = written {
+        return Ok((context.read_back(&task_id)?, network_id));
     }
+
+    let view = context.store.view();
+    let task = find::task(&view, task_reference)?;
+    let network = view.resolve::<Network>(network_reference)?;
+    Ok((task.clone(), network.id.clone()))
 }
 
 /// Resolves the network and checks that the task can connect to it.

@@ -7,7 +7,7 @@ use swarm_api::{Node, Service, Task};
 use swarm_raft_store::{ResolveError, View};
 
 /// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as
-/// `web.1`).
+/// `web.1`). A task is returned together with its service.
 pub fn service_or_task<'v>(
     view: &'v View,
     reference: &str,
@@ -27,6 +27,8 @@ fn find_service_or_task<'v>(
 ) -> Result<Option<(&'v Service, Option<&'v Task>)>, ResolveError> {
     if let Some((service, slot)) = reference.split_once('.') {
         let service = view.resolve::<Service>(service)?;
+
+        // A slot also has the tasks that were replaced. Prefer a live task, then the newest.
         let task = view
             .tasks_by_service(service.id())
             .filter(|task| is_in_slot(view, task, slot))
@@ -64,7 +66,8 @@ fn owns_hostname(view: &View, task: &Task, hostname: &str) -> bool {
 
 /// Finds a task by its container name, such as `web.1.ID`.
 pub fn by_container_name<'v>(view: &'v View, name: &str) -> Option<&'v Task> {
-    view.get::<Task>(Id::new(name.rsplit_once('.')?.1))
+    let (_, task_id) = name.rsplit_once('.')?;
+    view.get::<Task>(Id::new(task_id))
 }
 
 /// Resolves a task by ID, name (`web.1`) or container name (`web.1.ID`).

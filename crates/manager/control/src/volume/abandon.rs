@@ -18,7 +18,8 @@ pub async fn abandon(
     let volume = context
         .update_object(&request.volume, |tx| {
             let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
-            if !request.force && operation::copy_node(tx.view(), &volume).is_ok() {
+            let is_available = operation::copy_node(tx.view(), &volume).is_ok();
+            if is_available && !request.force {
                 return Err(ApiError::Conflict(format!(
                     "volume {} is available on node {}: use --force to discard its data",
                     volume.name(),

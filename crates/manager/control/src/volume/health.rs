@@ -50,8 +50,12 @@ impl Health {
 /// Returns the time since `due`, rounded down to minutes, if it exceeds the grace period.
 fn overdue_by(due: &Timestamp, now: UnixTime) -> Option<Duration> {
     let delay = now.saturating_duration_since(due.into());
+    if delay <= GRACE_PERIOD {
+        return None;
+    }
 
-    (delay > GRACE_PERIOD).then(|| Duration::from_secs(delay.as_secs() / 60 * 60))
+    let minutes = delay.as_secs() / 60;
+    Some(Duration::from_secs(minutes * 60))
 }
 
 /// Returns the state of the volume's backups.

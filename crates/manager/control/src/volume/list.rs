@@ -37,7 +37,7 @@ pub async fn list(
         volume.services = users.of(&volume.name).iter().map(|s| s.name().to_owned()).collect();
     }
 
-    volumes.sort_by(|a, b| (&a.name, &a.hostname).cmp(&(&b.name, &b.hostname)));
+    volumes.sort_by(|a, b| a.name.cmp(&b.name).then_with(|| a.hostname.cmp(&b.hostname)));
     Ok(ListVolumesResponse { volumes })
 }
 

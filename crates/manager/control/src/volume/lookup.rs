@@ -1,5 +1,9 @@
-//! Resolves and authorizes the volume of a request, and adopts plain volumes. ID prefixes are not
-//! accepted, because they could also be the names of unmanaged volumes.
+//! Resolves and authorizes the volume of a request. ID prefixes are not accepted, because they
+//! could also be the names of unmanaged volumes.
+//!
+//! A volume is *managed* if the store has a `Volume` object for it. An *unmanaged* volume is known
+//! only from the inventory of a node. *Adopting* it creates the object, with the data on that node
+//! as its current copy.
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
@@ -42,8 +46,8 @@ pub fn managed(context: &ControlContext, view: &View, reference: &str) -> Result
     Err(unmanaged(&name, &reason))
 }
 
-/// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the
-/// volume.
+/// Returns a managed volume, or a new object that adopts an unmanaged volume. The caller must store
+/// it. Fails if no node has the volume.
 pub fn managed_or_adopted(
     context: &ControlContext,
     view: &View,
@@ -51,7 +55,7 @@ pub fn managed_or_adopted(
 ) -> Result<Volume, ApiError> {
     let volume = managed_or_new(context, view, reference)?;
     let is_stored = volume.meta.is_some();
-    if !is_stored && volume.node_id.is_empty() {
+    if !is_stored && volume.node_id().is_none() {
         return Err(not_found(volume.name()));
     }
     Ok(volume)
@@ -122,7 +126,8 @@ fn adoptable_copy<'v>(
 
 fn may_run_on_several_nodes(view: &View, service: &Service) -> bool {
     let Some(spec) = service.task_spec() else { return false };
-    view.all::<Node>().filter(|node| meets_constraints(node, spec)).nth(1).is_some()
+    let eligible = view.all::<Node>().filter(|node| meets_constraints(node, spec));
+    eligible.take(2).count() > 1
 }
 
 /// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending

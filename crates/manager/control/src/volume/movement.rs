@@ -47,7 +47,7 @@ fn start_group(
     let users = VolumeUsers::new(&view);
     let mut group = vec![volume];
     for other in companions(&view, &users, &name)? {
-        if !other.node_id.is_empty() && other.node_id != node.id {
+        if other.node_id().is_some_and(|id| id != node.id()) {
             group.push(lookup::managed(context, &view, &other.id)?);
         }
     }

@@ -50,19 +50,22 @@ pub fn start(
     }
     volume.operation = Some(operation);
 
-    if volume.meta.is_none() {
-        tx.create(volume)?;
-    } else {
+    let is_stored = volume.meta.is_some();
+    if is_stored {
         tx.update(volume)?;
+    } else {
+        tx.create(volume)?;
     }
     Ok(())
 }
 
-/// Cancels an automatic verification and schedules it again. Fails if any other operation is in
-/// progress.
+/// Makes the volume available for a user's operation. An automatic verification yields: it is
+/// canceled and scheduled again. Fails if any other operation is in progress.
 pub fn ensure_idle(volume: &mut Volume, now: UnixTime) -> Result<(), ApiError> {
     let Some(operation) = &volume.operation else { return Ok(()) };
-    if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
+    let is_automatic_verification =
+        operation.automatic && operation.kind() == VolumeOperationKind::Verify;
+    if !is_automatic_verification {
         let name = volume.name();
         let noun = operation.kind().noun();
         return Err(ApiError::Conflict(format!(
@@ -80,7 +83,7 @@ pub fn ensure_idle(volume: &mut Volume, now: UnixTime) -> Result<(), ApiError> {
 pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
     let hostname = &volume.hostname;
     let problem = match view.owner_of(volume) {
-        None if volume.node_id.is_empty() => "has no current copy".to_owned(),
+        None if volume.node_id().is_none() => "has no current copy".to_owned(),
         None => format!("is on node {hostname}, which was removed"),
         Some(node) if !node.is_ready() => format!("is on node {hostname}, which is not ready"),
         Some(_) if volume.condition() == VolumeCondition::Missing => {
@@ -103,8 +106,10 @@ pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOpe
         return None;
     }
 
-    // `false` sorts first.
-    volumes.sort_by_key(|volume| volume.id != reference && volume.name() != reference);
+    volumes.sort_by_key(|volume| {
+        let is_requested = volume.id == reference || volume.name() == reference;
+        if is_requested { 0 } else { 1 }
+    });
     Some(VolumeOperationResponse { volumes, operation_id: id.to_owned() })
 }
 

@@ -58,7 +58,8 @@ impl Check<View> for VolumePlacement {
     }
 }
 
-/// A down node does not hide this problem, because its remedy is different.
+/// Reports a volume whose data cannot be used. If its node is down, this is reported in addition to
+/// that problem, because the remedy is different.
 fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
     let is_node_down = view.owner_of(volume).is_some_and(Node::is_down);
@@ -85,9 +86,12 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
 /// Returns the volume's last move if the managers started it and it failed recently.
 fn failed_move(volume: &Volume, now: UnixTime) -> Option<&VolumeOperation> {
     let last = volume.history.iter().rfind(|operation| operation.kind().creates_generation())?;
-    let age = now.saturating_duration_since(
-        last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from),
-    );
-    let is_recent = age < FAILED_MOVE_PERIOD;
-    (last.automatic && last.phase() == VolumePhase::Failed && is_recent).then_some(last)
+    let ended_at = last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+    let is_recent = now.saturating_duration_since(ended_at) < FAILED_MOVE_PERIOD;
+
+    if last.automatic && last.phase() == VolumePhase::Failed && is_recent {
+        Some(last)
+    } else {
+        None
+    }
 }

@@ -36,6 +36,7 @@ pub fn remove(tx: &mut Transaction, mut volume: Volume, now: UnixTime) -> Result
         return Err(ApiError::Conflict(format!("volume {} is in use by {user}", volume.name())));
     }
 
+    // The current copy joins the retained ones. Nodes delete the retained copies that have expired.
     volume.retire_current_copy(now);
     for copy in &mut volume.retained {
         copy.expired = true;

@@ -1,4 +1,8 @@
 //! The services and tasks that use named volumes.
+//!
+//! A *claim* is a slot's use of a named volume, with the template in the name expanded. If the
+//! claim is exclusive, the slot's tasks are *bound* to the volume: they run on the node that has
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +13,9 @@ use swarm_spec::volume::policy::{self, NodeLoss};
 
 use crate::in_use::bound_tasks;
 use crate::operator::ownership::{literal_prefix, named_volumes};
+
+/// Number of the first slot of a replicated service.
+pub(crate) const FIRST_SLOT: u64 = 1;
 
 /// The services that mount named volumes, at any replica count. Avoids a scan of all services for
 /// each name.
@@ -23,9 +30,11 @@ impl<'v> VolumeUsers<'v> {
         let mut users = Self { by_name: BTreeMap::new(), templates: Vec::new() };
         for service in view.all::<Service>() {
             for mount in named_volumes(service) {
-                match literal_prefix(&mount.source) {
-                    (name, false) => users.by_name.entry(name).or_default().push(service),
-                    (prefix, true) => users.templates.push((prefix, service)),
+                let (literal, is_template) = literal_prefix(&mount.source);
+                if is_template {
+                    users.templates.push((literal, service));
+                } else {
+                    users.by_name.entry(literal).or_default().push(service);
                 }
             }
         }
@@ -52,13 +61,14 @@ pub fn slot_claims<'s>(view: &View, service: &'s Service, name: &str) -> Vec<Vec
     let Some(spec) = service.task_spec() else { return Vec::new() };
 
     // Without templates, all slots claim the same volumes, so the first one represents them.
-    let mut slots = BTreeSet::from([1]);
+    let mut slots = BTreeSet::from([FIRST_SLOT]);
     let has_template = claim::named_mounts(spec).any(|mount| {
         let (_, is_template) = literal_prefix(&mount.source);
         is_template
     });
     if has_template {
-        // The slot of a volume may have no task, so the numbers in the name are candidates too.
+        // To find the slot of `data3` for the template `data{{.Task.Slot}}`, try the numbers in the
+        // name. The volume's tasks are not enough, because a slot has none after scaling down.
         slots.extend(numbers_in(name));
         if let Some(volume) = view.by_name::<Volume>(name) {
             let tasks = bound_tasks(view, volume).filter(|task| task.service_id == service.id);
@@ -94,8 +104,8 @@ pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<Stri
         return None;
     }
 
-    // A read-only mount is bound too if it is per slot or the service has one task, so report the
-    // sharing instead of `read_only`.
+    // Being read-only is never the reason here, because such a mount is bound too if it is per slot
+    // or the service has one task. Clearing the flag makes the message name the real one.
     let mount = claim::find_mount(service, name)?;
     Some(unmanaged_reason(service, &Mount { read_only: false, ..mount.clone() }))
 }
@@ -113,7 +123,7 @@ pub fn unmanaged_reason(service: &Service, mount: &Mount) -> String {
         format!("service {name} sets its node loss policy to recreate")
     } else if service.is_global() {
         format!("service {name} is global, so each node has a separate copy")
-    } else if claim::volume_name(service, mount, 1).is_none() {
+    } else if claim::volume_name(service, mount, FIRST_SLOT).is_none() {
         format!("its name in service {name} depends on the node or the task ID")
     } else if mount.read_only {
         format!("service {name} mounts it read-only")

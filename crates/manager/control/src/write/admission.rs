@@ -15,9 +15,10 @@ pub type TransactionBody<'a> = &'a mut (dyn FnMut(&mut Transaction) -> Result<()
 
 /// Enforces the cluster's trust policy for one request.
 ///
-/// A transaction must not wait for a registry. [`Self::admit`] may therefore note the evidence that
-/// it lacks, and [`Self::transact`] then aborts, collects it and runs the transaction again. The
-/// provided methods suit an admission that collects nothing.
+/// The policy needs *evidence* about an image, such as its verified signatures, which must be
+/// fetched from a registry. A transaction must not wait for that. [`Self::admit`] may therefore
+/// note the evidence that it lacks, and [`Self::transact`] then aborts, collects it and runs the
+/// transaction again. The provided methods suit an admission that collects nothing.
 pub trait ImageAdmission: Send + Sync + 'static {
     /// Returns the admission of a new request. All its attempts have the same `retry_key`.
     fn for_request(&self, retry_key: Option<String>) -> Arc<dyn ImageAdmission>;

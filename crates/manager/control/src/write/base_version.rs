@@ -38,8 +38,10 @@ impl ControlContext {
         let Some(version) = version else { return };
 
         let stored = view.get::<T>(object.id());
-        if stored.is_some_and(|stored| is_spec_unchanged_since(&self.store, stored, version.index))
-        {
+        let is_unchanged = stored
+            .is_some_and(|stored| is_spec_unchanged_since(&self.store, stored, version.index));
+        if is_unchanged {
+            // The object keeps its current version, so the write succeeds.
             return;
         }
 
@@ -76,8 +78,10 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
             if new.id() != stored.id() {
                 continue;
             }
-            // An object created after the base version cannot have been read by the client.
-            if !change.old::<T>().is_some_and(|old| old.has_same_spec(new)) {
+            // A change without an old object is a creation. The client cannot have read that
+            // object.
+            let keeps_spec = change.old::<T>().is_some_and(|old| old.has_same_spec(new));
+            if !keeps_spec {
                 return false;
             }
             if commit.version == committed.version() {

@@ -15,9 +15,11 @@ const GROWTH_ALLOWANCE: usize = 4 << 10;
 impl ControlContext {
     /// Rejects a transaction that adds data or replicas if disk space is insufficient.
     pub(crate) fn check_growth(&self, tx: &Transaction) -> Result<(), ApiError> {
-        let mut services = tx.changes::<Service>();
-        let adds_replicas =
-            services.any(|(before, after)| after.map(replicas) > before.map(replicas));
+        let adds_replicas = tx.changes::<Service>().any(|change| match change {
+            (Some(before), Some(after)) => replicas(after) > replicas(before),
+            (None, Some(_)) => true,
+            (_, None) => false,
+        });
 
         if adds_replicas || tx.grows_store(GROWTH_ALLOWANCE) {
             self.check_disk_space(tx.view())

@@ -1,7 +1,8 @@
 //! Rejects settings that nothing would implement, because this manager lacks their feature.
 //!
-//! The list is in the core, because a missing feature cannot name its settings. Objects that
-//! already have such a setting can be removed, and do not affect other writes.
+//! The list is here instead of in the features, because the code of a missing feature is not part
+//! of the build. Objects that already have such a setting can be removed, and do not affect other
+//! writes.
 
 use swarm_access::error::ApiError;
 use swarm_api::{Cluster, Service};
@@ -74,8 +75,10 @@ pub(super) fn missing_feature(settings: &str, feature: &str) -> ApiError {
 }
 
 fn changes_http_settings(tx: &Transaction) -> bool {
-    let mut updates = tx.changes::<Cluster>().filter_map(|(before, after)| before.zip(after));
-    updates.any(|(before, after)| before.http_settings() != after.http_settings())
+    tx.changes::<Cluster>().any(|change| match change {
+        (Some(before), Some(after)) => before.http_settings() != after.http_settings(),
+        _ => false,
+    })
 }
 
 fn has_traefik_labels(view: &View, service: &Service) -> bool {

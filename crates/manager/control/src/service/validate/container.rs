@@ -41,6 +41,8 @@ fn check_hook_counts(container: &ContainerSpec) -> Result<(), ApiError> {
 fn check_devices(container: &ContainerSpec) -> Result<(), ApiError> {
     let devices = container.host_access.iter().flat_map(|access| &access.devices);
     for device in devices {
+        // The parser of the `--device` syntax is the only validator, so the device is formatted and
+        // parsed.
         host_access::parse_device(&host_access::format_device(device)).map_err(invalid)?;
     }
     Ok(())
@@ -67,15 +69,17 @@ fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
 }
 
 fn check_sharing_label(mount: &Mount) -> Result<(), ApiError> {
-    match mount.volume_labels.get(mount::SHARING_LABEL).map(String::as_str) {
-        Some(other) if !mount::SHARING_MODES.contains(&other) => Err(ApiError::Invalid(format!(
-            "volume {}: invalid label {}={other}: expected {}",
-            mount.source,
-            mount::SHARING_LABEL,
-            mount::SHARING_MODES.join(" or ")
-        ))),
-        _ => Ok(()),
+    let Some(mode) = mount.volume_labels.get(mount::SHARING_LABEL) else { return Ok(()) };
+    if mount::SHARING_MODES.contains(&mode.as_str()) {
+        return Ok(());
     }
+
+    Err(ApiError::Invalid(format!(
+        "volume {}: invalid label {}={mode}: expected {}",
+        mount.source,
+        mount::SHARING_LABEL,
+        mount::SHARING_MODES.join(" or ")
+    )))
 }
 
 fn check_propagation(mount: &Mount) -> Result<(), ApiError> {

@@ -9,6 +9,8 @@ use swarm_api::{EndpointMode, EndpointSpec, LbPolicy, PortConfig, Protocol, Publ
 use super::invalid;
 use crate::service::ports;
 
+/// Highest TCP or UDP port number.
+const MAX_PORT: u32 = 65_535;
 /// Maximum idle timeout in seconds. Nodes expire idle connections after this time regardless.
 const MAX_IDLE_TIMEOUT_SECS: i64 = 5 * 24 * 3600;
 /// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
@@ -70,7 +72,7 @@ fn check_proxy_protocol(
 }
 
 fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError> {
-    if port.target > 65535 || port.published > 65535 {
+    if port.target > MAX_PORT || port.published > MAX_PORT {
         return Err(ApiError::Invalid(format!(
             "EndpointSpec: port {}:{} must be in the range 1-65535",
             port.published, port.target
@@ -123,13 +125,13 @@ fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
         ));
     }
 
-    match &endpoint.idle_timeout {
-        Some(idle) if !(1..=MAX_IDLE_TIMEOUT_SECS).contains(&idle.seconds) || idle.nanos != 0 => {
-            Err(ApiError::Invalid(format!(
-                "EndpointSpec: idle timeout must be whole seconds from 1s to {}h",
-                MAX_IDLE_TIMEOUT_SECS / 3600
-            )))
-        }
-        _ => Ok(()),
+    let Some(timeout) = &endpoint.idle_timeout else { return Ok(()) };
+    let is_whole_seconds = timeout.nanos == 0;
+    if is_whole_seconds && (1..=MAX_IDLE_TIMEOUT_SECS).contains(&timeout.seconds) {
+        return Ok(());
     }
+    Err(ApiError::Invalid(format!(
+        "EndpointSpec: idle timeout must be whole seconds from 1s to {}h",
+        MAX_IDLE_TIMEOUT_SECS / 3600
+    )))
 }

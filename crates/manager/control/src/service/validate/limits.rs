@@ -42,9 +42,13 @@ pub fn count_list_entries(spec: &ServiceSpec) -> usize {
 /// Returns the number of redirect patterns in the routes and Traefik labels of a spec.
 fn count_patterns(spec: &ServiceSpec) -> usize {
     let middleware = spec.routes.iter().flat_map(|route| &route.middleware);
-    let in_routes = middleware.flat_map(|m| &m.redirects).filter(|r| !r.pattern.is_empty());
+    let in_routes = middleware
+        .flat_map(|entry| &entry.redirects)
+        .filter(|redirect| !redirect.pattern.is_empty());
+
     let labels = spec.annotations.iter().flat_map(|annotations| annotations.labels.keys());
     let in_labels = labels.filter(|key| key.to_ascii_lowercase().ends_with(".redirectregex.regex"));
+
     in_routes.count() + in_labels.count()
 }
 
@@ -79,6 +83,7 @@ fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
         ]);
 
         if let Some(access) = &container.host_access {
+            // A request that names no devices counts as one entry.
             let gpus = access.gpus.iter().map(|request| request.device_ids.len().max(1));
             lists.push(("GPU requests", gpus.sum()));
             lists.push(("device cgroup rules", access.device_cgroup_rules.len()));

@@ -7,7 +7,7 @@ use swarm_spec::volume::claim;
 use swarm_spec::volume::policy::{self, BackupPolicy};
 
 use super::invalid;
-use crate::volume::users::unmanaged_reason;
+use crate::volume::users::{FIRST_SLOT, unmanaged_reason};
 
 /// Validates the policies of all mounts. The existence of the backup targets is checked in the
 /// transaction.
@@ -58,8 +58,9 @@ fn check_schedules(policy: &BackupPolicy) -> Result<(), ApiError> {
 /// Rejects backups of a volume that would not be managed.
 fn check_stateful(spec: &ServiceSpec, mounts: &[&Mount]) -> Result<(), ApiError> {
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
-    let claims = spec.task.iter().flat_map(|task| claim::claims(&service, task, 1));
-    let stateful: Vec<&Mount> = claims.filter(|c| c.is_stateful()).map(|c| c.mount).collect();
+    let claims = spec.task.iter().flat_map(|task| claim::claims(&service, task, FIRST_SLOT));
+    let stateful: Vec<&Mount> =
+        claims.filter(|claim| claim.is_stateful()).map(|claim| claim.mount).collect();
 
     match mounts.iter().find(|mount| !stateful.contains(mount)) {
         None => Ok(()),
