@@ -183,7 +183,7 @@ impl Api {
         self.is_read_only
     }
 
-    /// Returns whether the caller is a read-only client or an operator. See [`crate::redact`].
+    /// Returns whether the caller is a read-only client or an operator. See `crate::redact`.
     pub fn is_restricted(&self) -> bool {
         self.is_read_only || self.user().is_some_and(|user| !user.is_admin())
     }

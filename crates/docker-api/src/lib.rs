@@ -4,27 +4,27 @@
 //! `swarmctl` uses. Node-local objects are read from the engine. Modules, in request processing
 //! order:
 //!
-//! - [`listener`]: accepts and authenticates client connections.
-//! - [`server`]: serves connections, enforces limits, and closes connections on shutdown.
-//! - [`drain_body`]: drains the bodies of rejected requests.
-//! - [`version`]: strips and validates the API version prefix.
-//! - [`dispatch`]: matches a request to its [`route`] and applies the route's policies.
-//! - [`access`], [`authz`]: authorization for read-only clients and operators.
-//! - [`user`]: client identity.
-//! - [`redact`]: removes sensitive fields from responses to read-only clients and operators.
-//! - [`node_proxy`]: forwards requests for containers on other nodes.
-//! - [`audit`]: audits requests that modify state or access a container.
-//! - [`routes`]: the route table, and one handler module per object type, named as in the Docker
+//! - `listener`: accepts and authenticates client connections.
+//! - `server`: serves connections, enforces limits, and closes connections on shutdown.
+//! - `drain_body`: drains the bodies of rejected requests.
+//! - `version`: strips and validates the API version prefix.
+//! - `dispatch`: matches a request to its `route` and applies the route's policies.
+//! - `access`, `authz`: authorization for read-only clients and operators.
+//! - `user`: client identity.
+//! - `redact`: removes sensitive fields from responses to read-only clients and operators.
+//! - `node_proxy`: forwards requests for containers on other nodes.
+//! - `audit`: audits requests that modify state or access a container.
+//! - `routes`: the route table, and one handler module per object type, named as in the Docker
 //!   API reference.
-//! - [`events`]: event history and subscriptions.
-//! - [`execs`]: exec instances.
-//! - [`hijack`]: hijacked connections that carry container streams.
-//! - [`query`], [`fields`]: Docker-compatible query string and JSON body parsing.
-//! - [`container_spec`], [`registry_auth`]: parsers for container specs and registry credentials.
-//! - [`list`], [`logs`]: streaming responses.
-//! - [`references`]: protects the volumes and images of services from removal.
-//! - [`service_cache`]: cache of serialized services.
-//! - [`error`]: error responses.
+//! - `events`: event history and subscriptions.
+//! - `execs`: exec instances.
+//! - `hijack`: hijacked connections that carry container streams.
+//! - `query`, `fields`: Docker-compatible query string and JSON body parsing.
+//! - `container_spec`, `registry_auth`: parsers for container specs and registry credentials.
+//! - `list`, `logs`: streaming responses.
+//! - `references`: protects the volumes and images of services from removal.
+//! - `service_cache`: cache of serialized services.
+//! - `error`: error responses.
 #![forbid(unsafe_code)]
 
 mod access;

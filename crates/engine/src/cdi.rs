@@ -1,7 +1,7 @@
 //! Container Device Interface (CDI) support for devices such as GPUs. A vendor's spec file lists
 //! the requirements of each device: device nodes, host libraries, environment variables and hooks.
 //!
-//! - [`edits`]: the spec format and the resulting container edits.
+//! - `edits`: the spec format and the resulting container edits.
 //! - `yaml`: a parser for YAML spec files.
 
 mod edits;

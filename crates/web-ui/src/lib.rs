@@ -4,13 +4,13 @@
 //! changes use the same gRPC services as `swarmctl`, on behalf of the logged-in user, so the
 //! managers enforce authorization.
 //!
-//! - [`server`]: HTTP server, authentication and routes.
-//! - [`session`]: user sessions; [`permissions`]: the controls that a user is offered.
-//! - [`cache`]: cluster state shared by all pages; [`cluster`]: queries on that state.
-//! - [`view`]: page content; [`live`]: incremental updates.
-//! - [`page`]: page layout; [`panel`]: separately loaded fragments; [`plot`]: charts.
-//! - [`stack`]: the pages of stacks, including the Compose editor.
-//! - [`action`], [`logs`], [`terminal`]: operations on services, nodes and containers.
+//! - `server`: HTTP server, authentication and routes.
+//! - `session`: user sessions; `permissions`: the controls that a user is offered.
+//! - `cache`: cluster state shared by all pages; `cluster`: queries on that state.
+//! - `view`: page content; `live`: incremental updates.
+//! - `page`: page layout; `panel`: separately loaded fragments; `plot`: charts.
+//! - `stack`: the pages of stacks, including the Compose editor.
+//! - `action`, `logs`, `terminal`: operations on services, nodes and containers.
 #![forbid(unsafe_code)]
 
 mod action;

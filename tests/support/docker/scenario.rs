@@ -1,6 +1,6 @@
 //! Runs a scripted scenario that creates a small swarm through the API and then queries it.
 //! `{NAME}` in a step expands to the ID of the object created by the step with that name, or to an
-//! ID recorded by [`wait_and_record_ids`].
+//! ID recorded by `wait_and_record_ids`.
 
 use std::collections::BTreeMap;
 

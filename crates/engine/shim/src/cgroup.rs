@@ -7,11 +7,11 @@
 //! - [`block_io`]: per-device block I/O limits.
 //! - [`device`]: device access control.
 //! - [`freezer`]: pauses and resumes a container.
-//! - [`limits`]: resource limits.
+//! - `limits`: resource limits.
 //! - [`running`]: creates a container's cgroup and updates its limits.
 //! - [`usage`]: resource usage statistics.
-//! - [`v1`]: the hierarchies and control files of cgroup v1.
-//! - [`v2`]: the control files of cgroup v2.
+//! - `v1`: the hierarchies and control files of cgroup v1.
+//! - `v2`: the control files of cgroup v2.
 
 pub mod block_io;
 mod control_file;

@@ -232,7 +232,7 @@ fn is_manager(view: &View, node_id: &Id<Node>) -> bool {
 }
 
 /// Returns whether the node is stored as a former manager. This is not the negation of
-/// [`is_manager`]: a node that is missing or stored as a worker may have been promoted since.
+/// `is_manager`: a node that is missing or stored as a worker may have been promoted since.
 pub fn is_demoted(view: &View, node_id: &Id<Node>) -> bool {
     view.get::<Node>(node_id).is_some_and(|n| n.was_manager && n.role() == NodeRole::Worker)
 }

@@ -68,7 +68,7 @@ impl CronSchedule {
         i64::try_from(next.timestamp().as_nanosecond()).ok().map(UnixTime::from_nanos)
     }
 
-    /// Counts the occurrences from `first` to `now`, inclusive, up to [`MAX_OCCURRENCES`]. `first`
+    /// Counts the occurrences from `first` to `now`, inclusive, up to `MAX_OCCURRENCES`. `first`
     /// must be an occurrence.
     pub fn count_occurrences(&self, first: UnixTime, now: UnixTime) -> u64 {
         let times = std::iter::successors(Some(first), |time| self.next_after(*time));

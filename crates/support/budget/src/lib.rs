@@ -4,10 +4,10 @@
 //! runs the connection with [`Account::run`] and passes each request through [`Account::serve`]. A
 //! caller that exceeds a limit gets [`Exceeded`]; other callers are not affected.
 //!
-//! - [`tier`]: classes of callers and their limits; [`caller`]: identities.
-//! - [`account`]: usage counters; [`cpu`]: the CPU time bucket; [`connections`]: connection limits.
-//! - [`runtimes`]: thread pools; [`task`]: fair scheduling and CPU metering.
-//! - [`middleware`]: the budget check for one gRPC or HTTP request.
+//! - `tier`: classes of callers and their limits; `caller`: identities.
+//! - `account`: usage counters; `cpu`: the CPU time bucket; `connections`: connection limits.
+//! - `runtimes`: thread pools; `task`: fair scheduling and CPU metering.
+//! - `middleware`: the budget check for one gRPC or HTTP request.
 #![forbid(unsafe_code)]
 
 mod account;
