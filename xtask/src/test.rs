@@ -28,20 +28,21 @@ pub fn run(filters: &[String]) -> Result<()> {
     run.execute()
 }
 
-/// Runs a build next to an installation, which mostly waits for downloads.
+/// Installs the build tools, and then runs two steps at the same time, such as a build and an
+/// installation that mostly waits for downloads.
 pub fn concurrently(
-    build: impl FnOnce() -> Result<()>,
-    install: impl FnOnce() -> Result<()> + Send,
+    first: impl FnOnce() -> Result<()>,
+    second: impl FnOnce() -> Result<()> + Send,
 ) -> Result<()> {
     setup::run(Purpose::Build)?;
 
     thread::scope(|scope| {
-        let installation = scope.spawn(install);
-        let built = build();
+        let second_thread = scope.spawn(second);
+        let first_result = first();
 
-        // Wait even if the build failed: an interrupted dpkg leaves packages half configured.
-        let installed = installation.join().map_err(|_| anyhow!("setup panicked"))?;
-        built.and(installed)
+        // Wait even if the first step failed: an interrupted dpkg leaves packages half configured.
+        let second_result = second_thread.join().map_err(|_| anyhow!("a step panicked"))?;
+        first_result.and(second_result)
     })
 }
 

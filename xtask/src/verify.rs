@@ -22,10 +22,11 @@ pub fn run() -> Result<()> {
     let tests = TestRun::new(Compiler::Clippy, &[])?;
     test::concurrently(|| Compiler::Clippy.build("--all-targets").map(drop), || install(&tests))?;
 
-    check_api_docs()?;
     check_dependencies()?;
     tests.execute()?;
-    vm::smoke_test(Compiler::Clippy)
+
+    // Each of these takes minutes, but uses only one CPU.
+    test::concurrently(|| vm::smoke_test(Compiler::Clippy), check_api_docs)
 }
 
 fn install(tests: &TestRun<'_>) -> Result<()> {
