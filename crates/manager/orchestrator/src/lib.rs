@@ -90,7 +90,8 @@ fn compute_scoped_plan(
     let mut services = scope.services(view);
     let mut nodes = scope.nodes(view);
     for node_id in scope.nodes_to_enforce(view) {
-        orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, &mut services);
+        let skipped = &scope.skipped_services;
+        orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, skipped, &mut services);
     }
 
     let volume_wakeup_times = volume::reconcile_volumes(pass, scope.volumes(view), &mut services);

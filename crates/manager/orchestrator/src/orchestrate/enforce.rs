@@ -15,10 +15,12 @@ use crate::slot::up_to_date::{effective_spec, meets_constraints};
 /// Status message of an evicted task.
 const REASON: &str = "assigned node no longer meets constraints";
 
-/// Rejects the node's ineligible tasks and adds their service IDs to `services`.
+/// Rejects the node's ineligible tasks and adds their service IDs to `services`. The tasks of
+/// `skipped_services` keep running, because nothing would replace them.
 pub(crate) fn evict_ineligible_tasks(
     pass: &mut Pass<'_>,
     node_id: &Id<Node>,
+    skipped_services: &BTreeSet<IdBuf<Service>>,
     services: &mut BTreeSet<IdBuf<Service>>,
 ) {
     let Some(node) = pass.node(node_id) else { return };
@@ -51,6 +53,10 @@ pub(crate) fn evict_ineligible_tasks(
     }
 
     for (task_id, service_id, must_move_volumes) in evicted {
+        if skipped_services.contains(&service_id) {
+            continue;
+        }
+
         services.insert(service_id);
         if must_move_volumes {
             // As in a drain, the task keeps running while its volumes are copied.

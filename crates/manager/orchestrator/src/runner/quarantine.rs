@@ -2,7 +2,8 @@
 //!
 //! A pass is pure, so after a panic it can be repeated for each object alone, without committing
 //! anything. An object for which this *trial* panics is left out of the passes and reported. Its
-//! trial is repeated with backoff until it succeeds, which it also does once the object is gone.
+//! trial is repeated with backoff until it succeeds, usually because the object was updated or
+//! removed.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -131,7 +132,7 @@ impl Runner {
         false
     }
 
-    /// Repeats the trials that are due, and adds the subjects that have recovered to the scope.
+    /// Repeats the trials that are due, and requests a full pass if a subject has recovered.
     pub(super) async fn retry_quarantined(&mut self, supervisor: &Supervisor) {
         if self.quarantine.retry_times.is_empty() {
             return;
@@ -144,7 +145,9 @@ impl Runner {
         for subject in due {
             if !self.quarantine_if_panics(&subject, supervisor).await {
                 supervisor.record_success(&subject.job_key());
-                subject.add_to(&mut self.scope);
+
+                // Its tasks may have been exempt from eviction, on any node.
+                self.scope.full = true;
             }
         }
     }
@@ -156,9 +159,9 @@ impl Runner {
 
         let mut scope = Scope::default();
         subject.add_to(&mut scope);
-        let Err(message) = self.run_trial(scope) else { return false };
+        let Err(panic) = self.run_trial(scope) else { return false };
 
-        let delay = supervisor.record_panic(&subject.job_key(), &message);
+        let delay = supervisor.record_panic(&subject.job_key(), panic_message(&*panic));
         self.quarantine.retry_times.insert(subject.clone(), self.clock.now() + delay);
 
         // Only a pass over the subject resets its timer, so an expired one would fire continuously.
@@ -174,8 +177,8 @@ impl Runner {
         true
     }
 
-    /// Computes a plan for exactly this scope and discards it. Fails with the message of a panic.
-    fn run_trial(&mut self, scope: Scope) -> Result<(), String> {
+    /// Computes a plan for exactly this scope and discards it. Fails with the payload of a panic.
+    fn run_trial(&mut self, scope: Scope) -> std::thread::Result<()> {
         let scope = Scope { is_isolated: true, ..scope };
         let now = self.clock.now();
         self.cache.update(&self.store.view());
@@ -184,6 +187,6 @@ impl Runner {
         let Err(panic) = catch_unwind(trial) else { return Ok(()) };
 
         self.discard_cache();
-        Err(panic_message(&*panic).to_owned())
+        Err(panic)
     }
 }

@@ -95,6 +95,27 @@ async fn poisoned_service_is_skipped_and_reported_until_it_is_updated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn tasks_of_poisoned_service_are_evicted_only_after_it_recovers() {
+    let mut world = World::new(&["a"]);
+    world.set_node_label("a", "disk", "ssd");
+    world.create_service("bad", 1, |spec| {
+        let placement = task_template(spec).placement.get_or_insert_default();
+        placement.constraints = vec!["node.labels.disk==ssd".into()];
+    });
+    world.converge();
+    let _reconciler = Reconciler::start(&world, panic_for_poisoned_service);
+    sleep(SECOND / 2).await;
+
+    world.set_node_label("a", "disk", "hdd");
+    sleep(10 * SECOND).await;
+    assert_eq!(world.running_count("bad"), 1);
+
+    world.set_image("bad", "app:2");
+    sleep(RECOVERY).await;
+    assert_eq!(world.running_count("bad"), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn poisoned_service_is_no_longer_reported_after_its_removal() {
     let world = World::new(&["a"]);
     world.create_service("bad", 1, |_| {});
