@@ -15,17 +15,20 @@ use super::slot::replicas;
 use super::volume::binding::managed_claims;
 use super::volume::site::{Site, describe, find_site};
 
-/// The `rank` of a node on which the task cannot run. The other nodes are ranked from 1.
+/// Value of `NodeFit::rank` for a node on which the task cannot run. The best eligible node has
+/// rank 1.
 const INELIGIBLE: usize = 0;
 
 /// Evaluates every node for `task` as if it were not assigned yet or, if `task` is `None`, for a
 /// new task of the service. The result is sorted with the best node first.
 pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: UnixTime) -> Vec<NodeFit> {
+    // The pass is only read. It creates no tasks, so it needs no ID generator.
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
 
     let mut cluster = scheduler_view(&pass);
+    // An assigned task must not compete with itself for the resources of its node.
     if let Some(task) = task
         && let Some(node_id) = task.node_id()
     {
@@ -36,10 +39,17 @@ pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: UnixTim
     let tasks: Vec<&Task> = task.into_iter().collect();
     let Some(group) = task_group(service, &tasks, &drivers) else { return Vec::new() };
 
-    // Without a task, evaluate the only slot of the service, or the slot that scaling up would add.
-    let next_slot = if replicas(service) > 1 { replicas(service).saturating_add(1) } else { 1 };
-    let claims = managed_claims(&pass, service, group.spec, task.map_or(next_slot, |t| t.slot));
+    // The names of volumes can depend on the slot. Without a task, use slot 1 if the service has at
+    // most one replica, and otherwise the slot that scaling up would add.
+    let slot = match task {
+        Some(task) => task.slot,
+        None if replicas(service) > 1 => replicas(service).saturating_add(1),
+        None => 1,
+    };
+    let claims = managed_claims(&pass, service, group.spec, slot);
 
+    // The scheduler does not know where volumes are. Managed volumes restrict its result, whereas
+    // unmanaged volumes only make one node preferred.
     let mut fits = swarm_scheduler::explain(&cluster, &group, now);
     if !claims.is_empty() {
         let volumes: Vec<&Volume> =
@@ -88,6 +98,7 @@ fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits:
         fit.rank = INELIGIBLE;
     }
 
+    // Eligible nodes come first, by rank. Among the ineligible ones, those with volumes come first.
     fits.sort_by_key(|fit| (fit.rank == INELIGIBLE, fit.rank, !fit.has_volumes));
 }
 

@@ -46,6 +46,7 @@ pub fn prune_history(service: &mut Service) {
     let runs = &mut service.job_status.get_or_insert_default().runs;
     let finished = runs.iter().filter(|run| run.state() != RunState::Active).count();
     let mut excess = finished.saturating_sub(keep);
+    // The runs are ordered from oldest to newest, so the oldest finished ones are pruned.
     let newest = runs.last().map(|run| run.iteration);
     runs.retain(|run| {
         let should_prune =

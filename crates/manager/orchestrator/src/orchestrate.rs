@@ -57,8 +57,8 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
 
-            // The remaining steps would read each task of a new service several times, and change
-            // nothing.
+            // Shortcut for a service whose first tasks have just been created: the remaining steps
+            // would read each of them several times, and change nothing.
             let is_new = pass.view.task_summary(service_id).total == 0
                 && pass.tasks_of_service(service_id).next().is_some();
             if is_new && settled::is_settled(pass, &service) {
@@ -69,6 +69,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
         update::advance_update(pass, &service, &mut wakeup);
     }
 
+    // The steps above may have changed the service, for example by rolling it back.
     let service = pass.service(service_id).cloned().unwrap_or(service);
     depends_on::request_wakeup(pass, &service, &mut wakeup);
     restart::shut_down_redundant(pass, &service);

@@ -174,10 +174,10 @@ impl<'a> Pass<'a> {
 
     /// Returns the tasks assigned or preassigned to the node.
     pub(crate) fn tasks_of_node(&self, node_id: &Id<Node>) -> impl Iterator<Item = &Task> {
-        let moved = self.assigned_by_node.get(node_id).into_iter().flatten();
-        let moved =
-            moved.filter_map(|id| self.task(id)).filter(move |t| t.node_id() == Some(node_id));
-        self.with_pending_changes(self.view.tasks_by_node(node_id)).chain(moved)
+        let assigned = self.assigned_by_node.get(node_id).into_iter().flatten();
+        let assigned =
+            assigned.filter_map(|id| self.task(id)).filter(move |t| t.node_id() == Some(node_id));
+        self.with_pending_changes(self.view.tasks_by_node(node_id)).chain(assigned)
     }
 
     fn with_pending_changes<'s>(
@@ -200,11 +200,12 @@ impl<'a> Pass<'a> {
             return;
         }
 
+        // A task that was deleted in this pass has been registered before, and is not new.
         let is_new = stored.is_none() && pending.is_none();
         if let Some(node_id) = task.node_id()
             && stored.is_none_or(|stored| stored.node_id != task.node_id)
         {
-            self.record_move(task.id(), node_id);
+            self.record_assignment(task.id(), node_id);
         }
         if is_new {
             let created = self.created_by_service.entry(task.service_id().to_owned()).or_default();
@@ -213,7 +214,8 @@ impl<'a> Pass<'a> {
         self.tasks.insert(task.id().to_owned(), Some(Box::new(task)));
     }
 
-    fn record_move(&mut self, id: &Id<Task>, node_id: &Id<Node>) {
+    /// Records that the task was assigned to the node in this pass, for [`Self::tasks_of_node`].
+    fn record_assignment(&mut self, id: &Id<Task>, node_id: &Id<Node>) {
         self.assigned_by_node.entry(node_id.to_owned()).or_default().insert(id.to_owned());
     }
 
@@ -237,7 +239,7 @@ impl<'a> Pass<'a> {
             && let Some(node_id) = task.node_id()
         {
             let node_id = node_id.to_owned();
-            self.record_move(id, &node_id);
+            self.record_assignment(id, &node_id);
         }
     }
 

@@ -29,6 +29,7 @@ pub struct Relocation {
 
 /// Returns the best moves within `limits`.
 pub fn plan_relocations(view: &View, now: UnixTime, limits: RebalanceLimits) -> Vec<Relocation> {
+    // The pass is only read. It creates no tasks, so it needs no ID generator.
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);

@@ -19,7 +19,7 @@ pub(crate) mod volume_affinity;
 use stateful::StatefulScheduler;
 use volume_affinity::schedule_with_affinity;
 
-/// Pending tasks by service ID and spec version, in scheduling order.
+/// Pending tasks, grouped by service ID and spec version. Each group is in scheduling order.
 type PendingTasks = BTreeMap<(IdBuf<Service>, u64), Vec<Task>>;
 
 /// Schedules the pending tasks of `services`. Returns the services that still have pending tasks.
@@ -97,6 +97,8 @@ fn place_tasks(
         .collect();
     let drivers = network_drivers(pass);
 
+    // Tasks with managed volumes are assigned at once. The decisions for the others are applied
+    // after all batches have been scheduled.
     let mut decisions = Vec::new();
     for mut tasks in batch::split_by_priority(pass, pending) {
         let mut stateful =
@@ -158,8 +160,8 @@ fn apply_decision(
     let reason = match decision.outcome {
         Outcome::Unschedulable(reason) => reason,
         Outcome::Preempt(preemption) => {
-            // The scheduler has placed all tasks of this pass, so the reservation is no longer
-            // needed.
+            // The scheduler has reserved capacity for the task, so that no other task of this pass
+            // takes it. All of them have been placed by now, and this task stays pending.
             cluster.release_task(&preemption.node_id, task.id());
             preempt(pass, service, &task, &preemption)
         }

@@ -52,7 +52,7 @@ pub async fn simulate(
         }
 
         // Each step does the first of these that is possible: run a pass, let the agents report,
-        // pass a canary step, or advance the clock.
+        // approve a canary step, or advance the clock.
         let now = UnixTime::from_nanos(time.load(Ordering::Relaxed));
         if runner.collect_work(&mut events) {
             runner.run_pass().await?;
@@ -61,7 +61,7 @@ pub async fn simulate(
         if agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
             continue;
         }
-        if store.transact(now, pass_canary_steps).await.map_err(ReconcileError::Store)? {
+        if store.transact(now, approve_canary_steps).await.map_err(ReconcileError::Store)? {
             continue;
         }
 
@@ -77,21 +77,23 @@ pub async fn simulate(
     Ok(false)
 }
 
-/// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns
-/// whether there was one.
-fn pass_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
+/// Gives a positive verdict to each canary step whose tasks are running. A simulation has no
+/// traffic from which the analysis could derive one. Returns whether any step was approved.
+fn approve_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
     let services: Vec<Service> =
         tx.view().all::<Service>().filter(|service| awaits_verdict(service)).cloned().collect();
-    let has_passed = !services.is_empty();
+    let has_approved = !services.is_empty();
     for mut service in services {
         if let Some(state) = &mut service.canary {
             state.set_verdict(CanaryVerdict::Pass);
         }
         tx.update(service)?;
     }
-    Ok(has_passed)
+    Ok(has_approved)
 }
 
+/// Returns whether the current canary step receives its full share of requests and has no verdict
+/// yet.
 fn awaits_verdict(service: &Service) -> bool {
     let (Some(state), Some(config)) = (&service.canary, service.canary_config()) else {
         return false;
@@ -147,6 +149,7 @@ impl SimulatedAgents {
 
     fn collect_changes(&mut self) {
         while let Some(event) = self.events.next().now_or_never() {
+            // The subscription has lagged and commits were missed, so all tasks must be checked.
             let Ok(commit) = event else {
                 self.events.resync();
                 self.changed_task_ids = None;
@@ -164,11 +167,19 @@ impl SimulatedAgents {
 fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
     let reachable = view.node_of(task).is_some_and(|node| !node.is_down());
     let awaiting_volumes = volume::is_awaiting_volumes(view, task);
-    let state = match task.desired_state() {
-        _ if awaiting_volumes => task.state().max(TaskState::Preparing),
-        desired if desired < TaskState::Running => TaskState::Ready,
-        desired if desired < TaskState::Shutdown => desired,
-        _ => TaskState::Shutdown,
+    let desired = task.desired_state();
+    let state = if awaiting_volumes {
+        // The task cannot finish its preparation until the volume operation is committed.
+        task.state().max(TaskState::Preparing)
+    } else if desired < TaskState::Running {
+        // The task is prepared, but must not start yet.
+        TaskState::Ready
+    } else if desired < TaskState::Shutdown {
+        // A service task runs, and a job task completes.
+        desired
+    } else {
+        // A task that is marked for removal also reports only that it has stopped.
+        TaskState::Shutdown
     };
 
     let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);

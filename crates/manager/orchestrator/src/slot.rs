@@ -41,6 +41,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     pub(crate) fn for_task(task: &Task) -> Slot {
+        // The tasks of global services have slot number 0, and are distinguished by their node.
         let node_id = if task.slot == 0 { task.node_id().map(Id::to_owned) } else { None };
         Slot { job_iteration: task.job_iteration, number: task.slot, node_id, canary: task.canary }
     }
@@ -80,15 +81,15 @@ pub(crate) fn target_state(service: &Service) -> TaskState {
     if service.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
-/// Returns whether the task terminated without being stopped by the manager, including through a
-/// node restart.
+/// Returns whether the task terminated without being stopped by the manager. This includes a task
+/// that ended because its node restarted.
 pub(crate) fn exited_unexpectedly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && termination_reason(task) != TerminationReason::Evicted
 }
 
-/// Like [`exited_unexpectedly`], but excludes tasks that ended because their node restarted. Only
-/// the remaining terminations say something about the task's spec.
+/// Like [`exited_unexpectedly`], but excludes tasks that ended because their node restarted, which
+/// does not indicate a fault in the task's spec.
 pub(crate) fn self_terminated(task: &Task) -> bool {
     exited_unexpectedly(task) && termination_reason(task) != TerminationReason::NodeRestarted
 }

@@ -37,8 +37,8 @@ pub async fn record_task_statuses(
         let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
         let processed = match result {
             Ok(count) => count,
-            // Further updates are added only if they fit, so the first update alone must be too
-            // large.
+            // A commit takes further updates only if they fit, so this error means that the first
+            // update alone is too large. Skip that one update.
             Err(error @ StoreError::TooLarge { .. }) => {
                 rejected.push(RejectedStatus {
                     task_id: first.task_id.clone(),
@@ -175,6 +175,7 @@ fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
 /// Returns whether `status` must be stored: it is valid for the task's current state, and it either
 /// differs from the stored status or completes a network detachment.
 fn should_store(task: &Task, status: &TaskStatus) -> bool {
+    // A node can report neither the states before `Assigned` nor those that only managers set.
     let reportable = TaskState::Assigned..=TaskState::Rejected;
     if !reportable.contains(&status.state()) || task.is_terminal() || status.state() < task.state()
     {

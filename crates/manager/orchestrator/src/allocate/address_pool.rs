@@ -29,6 +29,7 @@ pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
     }
 
     let subnet_size = pass.view.cluster().map_or(0, |cluster| cluster.subnet_size);
+    // An unset size is 0. A prefix longer than 30 bits would leave no host addresses.
     let prefix_len = match u8::try_from(subnet_size) {
         Ok(prefix_len @ 1..=30) => prefix_len,
         _ => DEFAULT_PREFIX_LEN,

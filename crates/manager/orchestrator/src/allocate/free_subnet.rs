@@ -15,35 +15,37 @@ const MAX_LISTED_ROUTES: usize = 3;
 
 /// Address ranges that no new subnet may overlap.
 pub(crate) struct UsedRanges {
-    subnets: Vec<Ipv4Net>,
-    /// Routes that cover an entire private range, such as a VPN route. Excluding them would leave
-    /// no subnets. Instead, allocation starts from the top of the pool, where real hosts are least
-    /// likely to be.
-    catch_all_routes: Vec<Ipv4Net>,
+    /// Ranges that a new subnet must not overlap.
+    excluded: Vec<Ipv4Net>,
+    /// A pool within one of these ranges is allocated from its top, where real hosts are least
+    /// likely to be. They are routed on some host, but excluding them would leave no subnets.
+    allocate_from_top: Vec<Ipv4Net>,
 }
 
 impl UsedRanges {
     /// Collects the subnets of all networks, the node addresses and the host routes.
     pub fn new(pass: &Pass<'_>) -> Self {
+        // A catch-all route covers an entire private range, as the route of a VPN often does.
         let routes = pass.all_nodes().flat_map(host_routes);
         let (catch_all_routes, routes): (Vec<_>, Vec<_>) = routes.partition(is_catch_all);
-        Self { subnets: claimed_ranges(pass).chain(routes).collect(), catch_all_routes }
+        let excluded = claimed_ranges(pass).chain(routes).collect();
+        Self { excluded, allocate_from_top: catch_all_routes }
     }
 
     /// Like [`Self::new`], but allows subnets that overlap host routes and allocates them from the
     /// top of `pools`. Needed if a VPN covers the pools with a few smaller routes.
     pub fn ignoring_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> Self {
-        Self { subnets: claimed_ranges(pass).collect(), catch_all_routes: pools.to_vec() }
+        Self { excluded: claimed_ranges(pass).collect(), allocate_from_top: pools.to_vec() }
     }
 
-    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a
-    /// catch-all route covers the pool.
+    /// Returns the pool's lowest free subnet with the given prefix length, or the highest if the
+    /// pool is allocated from its top.
     pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
         let prefix_len = prefix_len.max(pool.prefix_len());
-        let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
+        let index_ranges = used_index_ranges(pool, prefix_len, &self.excluded);
         let count = subnet_count(pool, prefix_len);
 
-        let index = if self.catch_all_routes.iter().any(|route| route.contains(&pool)) {
+        let index = if self.allocate_from_top.iter().any(|range| range.contains(&pool)) {
             highest_free_index(&index_ranges, count)?
         } else {
             lowest_free_index(&index_ranges, count)?
@@ -56,7 +58,7 @@ impl UsedRanges {
 
     /// Returns the number of free subnets with the given prefix length.
     pub fn count_free(&self, pool: Ipv4Net, prefix_len: u8) -> u64 {
-        let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
+        let index_ranges = used_index_ranges(pool, prefix_len, &self.excluded);
         let used: u64 = index_ranges.iter().map(|(first, last)| last - first + 1).sum();
         subnet_count(pool, prefix_len) - used
     }
@@ -99,7 +101,8 @@ pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) ->
     }
 }
 
-/// Returns the used subnets of `pool` as sorted, merged, inclusive ranges of zero-based indexes.
+/// Divides `pool` into subnets of `prefix_len`, indexed from 0, and returns the indexes of those
+/// that overlap `used`. The result consists of sorted, merged and inclusive `(first, last)` ranges.
 fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u64, u64)> {
     let index = |address: Ipv4Addr| {
         u64::from(address.to_bits() - pool.network().to_bits()) >> (32 - prefix_len)
@@ -135,6 +138,7 @@ fn lowest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
 }
 
 fn highest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
+    // If the last used range reaches the top of the pool, the free subnets end where it begins.
     let end = match index_ranges.last() {
         Some((first, last)) if last + 1 == count => *first,
         _ => count,
@@ -152,7 +156,7 @@ mod tests {
 
     fn used(subnets: &[&str], catch_alls: &[&str]) -> UsedRanges {
         let nets = |texts: &[&str]| texts.iter().map(|text| net(text)).collect();
-        UsedRanges { subnets: nets(subnets), catch_all_routes: nets(catch_alls) }
+        UsedRanges { excluded: nets(subnets), allocate_from_top: nets(catch_alls) }
     }
 
     #[test]

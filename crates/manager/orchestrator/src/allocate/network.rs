@@ -23,6 +23,7 @@ const LAST_VNI: u32 = (1 << 24) - 1;
 pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     let mut pending: Vec<Network> =
         pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
+    // `false` sorts first, so the ingress network gets a subnet before the others.
     pending.sort_by_key(|n| (!n.is_ingress(), n.id().to_owned()));
 
     for mut network in pending {

@@ -84,6 +84,7 @@ pub(crate) fn add_node_attachment(
     network_id: &Id<Network>,
 ) -> Result<(), AllocationError> {
     let Some(mut node) = pass.node(node_id).cloned() else { return Ok(()) };
+    // With these drivers, the attachment only records that the node uses the network.
     let address = match pass.network(network_id).map(|network| network.driver()) {
         Some(Driver::Bridge | Driver::Macvlan | Driver::Ipvlan) => String::new(),
         _ => pools.allocate(pass, network_id)?,

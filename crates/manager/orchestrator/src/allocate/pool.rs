@@ -111,8 +111,8 @@ impl IpPools {
         Ok(())
     }
 
-    /// Returns the number of objects that hold or reserve an address. Gateways and excluded
-    /// addresses count as held.
+    /// Returns the number of services, tasks, nodes and containers that hold an address. A gateway
+    /// or other reserved address has one additional user.
     pub(crate) fn count_users(
         &mut self,
         pass: &Pass<'_>,
@@ -157,7 +157,7 @@ impl IpPools {
     }
 
     /// Returns whether the network has no free addresses.
-    pub(crate) fn is_full(&mut self, pass: &Pass<'_>, network_id: &Id<Network>) -> bool {
+    pub(crate) fn is_exhausted(&mut self, pass: &Pass<'_>, network_id: &Id<Network>) -> bool {
         self.get(pass, network_id).is_some_and(|pool| pool.free_count() == 0)
     }
 
@@ -270,6 +270,7 @@ impl IpPool {
 
     /// Returns the number of free addresses.
     pub(crate) fn free_count(&self) -> u64 {
+        // An address that is both reserved and in use must be counted only once.
         let live = self.usage.in_use.keys().filter(|address| !self.reserved.contains(address));
         let taken = self.reserved.iter().chain(live);
         let taken_in_range =
@@ -329,6 +330,7 @@ impl IpPool {
 /// Returns the allocatable range of a subnet: its host addresses, restricted to the requested IP
 /// range if any.
 fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
+    // The first and last addresses of a subnet are its network and broadcast addresses.
     let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
     let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
 

@@ -32,6 +32,7 @@ pub(crate) fn allocate_ports(
         return Ok(ports);
     }
 
+    // Ports that are requested by number must not be held by another service.
     let mut fixed: BTreeMap<PortKey, Vec<&PortConfig>> = BTreeMap::new();
     for port in ports.iter().filter(|port| port.is_ingress() && port.published != 0) {
         fixed.entry(port_key(port)).or_default().push(port);
@@ -45,6 +46,7 @@ pub(crate) fn allocate_ports(
         }
     }
 
+    // Dynamic ports get their previous number if it is still free, and otherwise a new one.
     let mut used = used_ports(pass, service);
     used.extend(ports.iter().filter(|port| port.published != 0).map(port_key));
     for port in ports.iter_mut().filter(|port| port.is_ingress() && port.published == 0) {

@@ -10,7 +10,7 @@ use super::address_pool::ipv4_pools;
 use super::free_subnet::{UsedRanges, describe_overlapping_routes};
 use crate::pass::Pass;
 
-/// Minimum prefix length of a subnet added by expansion.
+/// Minimum prefix length of a subnet added by expansion, which limits it to 65,536 addresses.
 const MIN_EXPANSION_PREFIX_LEN: u8 = 16;
 /// Maximum number of addresses in the ingress network, which identifies each node by a 16-bit
 /// number. Two values are reserved.
@@ -19,6 +19,7 @@ const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 /// Returns whether subnets can be allocated. In a new cluster, allocation waits until the first
 /// node has reported its host routes.
 pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
+    // Allocation does not wait if there is no node that could report routes.
     let has_no_nodes = pass.all_nodes().next().is_none();
     has_no_nodes || pass.all_nodes().any(|node| node.is_ready() || has_described_itself(node))
 }

@@ -15,7 +15,7 @@ use super::subnet::can_expand;
 use crate::pass::Pass;
 use crate::pass::cache::PassCache;
 
-/// A service with a hypothetical replica count.
+/// A service and the number of replicas that it would have after scaling.
 pub type ScaleProjection<'a> = (&'a Service, u64);
 
 /// Allocated and free addresses of a cluster.
@@ -73,6 +73,7 @@ fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> Net
         services,
         nodes,
         tasks,
+        // Addresses that are neither free nor held by an object, such as the gateway.
         reserved: (size - free).saturating_sub(services + nodes + tasks),
         free,
         auto_expand: can_expand(network),

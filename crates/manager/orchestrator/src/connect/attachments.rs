@@ -112,13 +112,15 @@ impl AddressQuota<'_> {
         let remaining = self.remaining.entry(network_id.to_owned()).or_insert_with(|| {
             let containers = node.container_attachments.iter();
             let used = containers.filter(|a| a.network_id() == network_id).count() as u64;
+            // A network that expands is limited by its current size: the containers may use half of
+            // it.
             if pool.auto_expands() {
                 return (pool.size() / 2).saturating_sub(used);
             }
 
-            // A network of fixed size must keep as many addresses free as the containers use. Each
-            // new address lowers the first number and raises the second, so half of the difference
-            // is available. A node that is not attached yet needs an address too.
+            // In a network of fixed size, the free addresses must not fall below the number that
+            // the containers use. With 10 free and 2 used, 4 more can be allocated, which leaves 6
+            // of each. A node that is not attached yet needs an address too.
             let is_attached = node.attachments.iter().any(|a| a.network_id() == network_id);
             let node_addresses = if is_attached { 0 } else { 1 };
             pool.free_count().saturating_sub(used + node_addresses) / 2

@@ -1,8 +1,10 @@
-//! Restarts the services that depend on an updated service with `restart`.
+//! Restarts the dependents of an updated service. A *dependent* is a service that lists the updated
+//! one in `depends_on` and has set the `restart` option of that entry.
 //!
 //! A restart is a forced update, so it waits for the dependencies and follows the update policy
-//! like any other. All direct and indirect dependents are marked in one pass, and a restart never
-//! causes further ones, so there are no loops.
+//! like any other update. All direct and indirect dependents are updated in one pass. Each is
+//! recorded as having restarted its own dependents already, so a cycle of dependencies cannot cause
+//! endless restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,7 @@ use crate::pass::Pass;
 use crate::slot::up_to_date::matches_spec;
 
 /// Restarts the dependents of the service once per spec version, when that version starts to
-/// replace its tasks.
+/// replace the service's tasks.
 pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     let version = Some(service.spec_version);
@@ -46,10 +48,12 @@ pub(crate) fn is_dependency_restart(service: &Service) -> bool {
 /// earlier, such as on a missing image, leaves the old tasks running and restarts nothing.
 fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_job() {
-        let run = service.latest_run().filter(|run| run.state() == RunState::Active);
-        return run.is_some_and(|run| run.iteration > 1)
-            && service.schedule().is_none()
-            && service.spec_version != service.previous_spec_version;
+        // A job has no rolling update. Its equivalent is a repeated run with a changed spec. The
+        // first run replaces nothing, and the runs of a cron job are routine.
+        let active_run = service.latest_run().filter(|run| run.state() == RunState::Active);
+        let is_repeated_run = active_run.is_some_and(|run| run.iteration > 1);
+        let has_new_spec = service.spec_version != service.previous_spec_version;
+        return is_repeated_run && has_new_spec && service.schedule().is_none();
     }
 
     let Some(status) = &service.update_status else { return false };
@@ -57,6 +61,8 @@ fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
         return false;
     }
 
+    // `started_index` is the store version at which the update began, so a task with a higher
+    // creation order was created by the update.
     pass.tasks_of_service(service.id()).any(|task| {
         task.spec_version == service.spec_version
             && pass.creation_order(task) > status.started_index
@@ -87,17 +93,21 @@ fn find_dependents<'p>(pass: &'p Pass<'_>, root: &Service) -> Vec<&'p Service> {
     dependents
 }
 
-/// A cron job waits for its schedule. Restarting a paused update would roll out the spec that has
-/// failed.
+/// Returns whether the service may be restarted for a dependency.
+///
+/// A cron job runs only on its schedule, and a service without replicas has nothing to restart. If
+/// the user's own update is paused, a restart would roll out the spec that has failed. A paused
+/// dependency restart has not changed the spec, so it can be repeated.
 fn can_restart(service: &Service) -> bool {
     service.schedule().is_none()
         && service.replicas() != Some(0)
         && (!service.is_update_paused() || is_dependency_restart(service))
 }
 
-/// Returns whether the service has a task that no pending update is going to replace. If not, as
-/// after a deployment that changed the service together with its dependency, a restart would be
-/// redundant.
+/// Returns whether a task with the service's current spec has been assigned to a node.
+///
+/// If one deployment changes both a service and its dependency, the service has no such task yet.
+/// Its own update is about to replace its tasks, so a restart would be redundant.
 fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
     let mut assigned =
         pass.tasks_of_service(service.id()).filter(|task| task.state() >= TaskState::Assigned);
@@ -119,6 +129,8 @@ fn force_update(mut service: Service, dependency: &str, now: UnixTime) -> Servic
     }
 
     service.spec_version = service.version();
+    // The service's own dependents are restarted in this pass too, so its update must not restart
+    // them again.
     service.dependents_restarted_version = Some(service.spec_version);
     // The tasks may be in the middle of the user's own update. It then stays an ordinary update,
     // which can be rolled back if it fails.

@@ -1,6 +1,8 @@
 //! Service dependencies. Tasks wait for the dependency conditions on initial start and before an
-//! update replaces existing tasks. Restarts do not wait. The wait for a dependency that only orders
-//! startup is bounded.
+//! update replaces existing tasks. Restarts do not wait.
+//!
+//! An *ordering-only* dependency is awaited for a limited time, after which the tasks start anyway.
+//! Other dependencies are awaited indefinitely.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::time::UnixTime;
@@ -38,8 +40,9 @@ pub(crate) fn request_wakeup(pass: &Pass<'_>, service: &Service, wakeup: &mut Wa
     }
 }
 
-/// Returns the end of the bounded wait, which begins with the update or with the first task of the
-/// current spec. Both times are stored, so a new leader continues the wait.
+/// Returns the time at which the service stops waiting for its ordering-only dependencies. The wait
+/// begins with the update or with the first task of the current spec. Both times are stored, so a
+/// new leader continues the wait.
 fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<UnixTime> {
     if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
         return None;
@@ -58,6 +61,7 @@ fn dependencies(service: &Service) -> &[Dependency] {
     service.spec.as_ref().map_or(&[], |spec| &spec.depends_on)
 }
 
+/// Returns the status message for the first dependency that the service must still wait for.
 fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
     let has_timed_out = ordering_deadline(pass, service).is_some_and(|time| time <= pass.now);
     for dependency in dependencies(service) {
@@ -122,8 +126,8 @@ fn is_healthy(task: &Task) -> bool {
     task.state() == TaskState::Running && task.should_run()
 }
 
-/// Returns whether an update is still going to replace tasks of the service, which a dependent
-/// would then lose again.
+/// Returns whether an update is still going to replace tasks of the service. A dependent that
+/// started now could connect to a task that is about to stop.
 fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
     if service.is_job() || service.is_update_paused() {
         return false;

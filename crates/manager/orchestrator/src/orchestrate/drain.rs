@@ -78,6 +78,7 @@ pub(crate) fn drain_slot(
         .partition(|task| NodeCondition::for_task(pass, task) == NodeCondition::Draining);
     let Some(&last_draining) = draining.last() else { return };
     let has_replacement = !on_other_nodes.is_empty();
+    // The task of a global service belongs to its node, and is never replaced on another one.
     let can_move = !has_replacement && !service.is_global();
 
     // A task that is waiting out a restart delay serves nothing, so it can be stopped at once. The

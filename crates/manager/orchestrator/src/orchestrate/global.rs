@@ -46,7 +46,8 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Returns the nodes eligible for a global service, and whether each currently accepts new tasks.
+/// Returns the nodes eligible for a global service. The value is `true` if the node currently
+/// accepts new tasks. A paused node, for example, keeps its task but gets no new one.
 pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<IdBuf<Node>, bool> {
     let Some(spec) = service.task_spec() else { return BTreeMap::new() };
     pass.all_nodes()

@@ -80,6 +80,8 @@ fn start_due_run(now: UnixTime, service: &mut Service, wakeup: &mut WakeupTime) 
     }
 }
 
+/// Returns the message of a run that covers `count` occurrences from `due` onward. It is empty if
+/// the run starts on time.
 fn late_message(cron: &CronSchedule, due: UnixTime, now: UnixTime, count: u64) -> String {
     let since = cron.format_time(due);
     match count {
@@ -90,8 +92,8 @@ fn late_message(cron: &CronSchedule, due: UnixTime, now: UnixTime, count: u64) -
 }
 
 /// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new
-/// tasks can start, which requires these tasks to have stopped so that the job never runs twice
-/// concurrently.
+/// tasks can start. They wait until the obsolete tasks have stopped or are overdue to stop, so that
+/// the job does not run twice concurrently.
 fn stop_obsolete_runs(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -190,6 +192,7 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
         Some(service_spec::Mode::ReplicatedJob(mode)) => {
             vacant_slots(*mode, run.iteration, &progress)
         }
+        // A global job has one slot on each eligible node that accepts new tasks.
         _ => eligible_nodes(pass, service)
             .into_iter()
             .filter(|(_, is_available)| *is_available)

@@ -72,6 +72,7 @@ fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
         attempts => attempts.saturating_add(1),
     };
 
+    // An update that pauses or rolls back on failures counts them from the history as well.
     let update = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let tracks_failures = match service.update_state() {
         UpdateState::Updating => {

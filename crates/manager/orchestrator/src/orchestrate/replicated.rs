@@ -28,6 +28,7 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let used: BTreeSet<u64> = occupied.keys().map(|slot| slot.number).collect();
     let free = (1..).filter(|number| !used.contains(number));
     // If the plan cannot hold all tasks, its commit triggers another pass, which creates the rest.
+    // At least one task is created, so that there is such a commit.
     let count = (target - occupied.len()).min(pass.remaining_capacity().max(1));
 
     // When a request wakes a sleeping service, the client waits for the new task. The slot's
@@ -66,6 +67,7 @@ fn surplus_task_ids(
             number: slot.number,
             node_id: live.and_then(|task| task.node_id()),
             is_running: live.is_some_and(|task| task.state() == TaskState::Running),
+            // The loop below sets the rank of each assigned slot.
             rank_on_node: usize::MAX,
             tasks,
         });

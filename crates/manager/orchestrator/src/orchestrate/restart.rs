@@ -175,6 +175,7 @@ pub(crate) fn start_prepared_tasks(
     wakeup: &mut WakeupTime,
 ) {
     let mut to_start = Vec::new();
+    // Number of further slots in which two tasks may overlap. Computed on first use.
     let mut start_first_capacity = None;
     for tasks in tasks_by_slot(pass, service.id()).values() {
         for (index, task) in tasks.iter().enumerate() {
@@ -204,7 +205,8 @@ pub(crate) fn start_prepared_tasks(
                 continue;
             }
 
-            // The update parallelism limits only first attempts. The restart policy limits retries.
+            // Only the first attempt to replace a running task counts toward the update
+            // parallelism. Retries are limited by the restart policy instead.
             if has_predecessor && task.restart_count == 0 {
                 let remaining = start_first_capacity
                     .get_or_insert_with(|| update::start_first_capacity(pass, service));

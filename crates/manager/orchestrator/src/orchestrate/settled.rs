@@ -33,10 +33,11 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
         slots.push(task.slot);
     }
 
-    let count = slots.len();
+    let task_count = slots.len();
     slots.sort_unstable();
     slots.dedup();
-    slots.len() == count && count as u64 == replicas(service)
+    let has_one_task_per_slot = slots.len() == task_count;
+    has_one_task_per_slot && task_count as u64 == replicas(service)
 }
 
 /// Returns whether the task is desired to run, has the current spec and is on a healthy node.

@@ -87,7 +87,7 @@ pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
 /// Advances the service's update.
 pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     match service.update_state() {
-        // The regular tasks are replaced only after the promotion.
+        // During a canary release, the regular tasks are replaced only after the promotion.
         _ if service.canary.is_some() => return,
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
         UpdateState::Updating | UpdateState::RollbackStarted => {}
@@ -106,6 +106,7 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
         return;
     }
 
+    // Read the service again, because its status message may have changed.
     let Some(service) = pass.service(service.id()).cloned() else { return };
     let update = RollingUpdate::new(&service, pass.now);
     if let Some(last_serving) = update.advance(pass, wakeup) {
@@ -182,7 +183,8 @@ impl<'s> RollingUpdate<'s> {
             }
         }
 
-        // A slot that is in progress without an old task has been stopped and is not serving yet.
+        // A stop-first slot is counted from the stop of its old task until its update is complete.
+        // The parallelism limits the number of such slots.
         let stopped_count = slots
             .iter()
             .zip(&phases)
@@ -209,7 +211,9 @@ impl<'s> RollingUpdate<'s> {
                     && (slot.old_tasks.is_empty() || slot.is_abandoned())
             });
         if is_done {
-            match abandoned.iter().flat_map(|slot| &slot.created_tasks).next_back() {
+            // If a slot was abandoned, the update cannot complete. The status names the last task
+            // that failed.
+            match abandoned.iter().flat_map(|slot| &slot.attempts).next_back() {
                 Some(failed) => self.pause(pass, &failed.slot_name()),
                 None => self.finish(pass, &slots, wakeup),
             }
@@ -232,7 +236,8 @@ impl<'s> RollingUpdate<'s> {
         let mut last_serving = None;
 
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old_tasks.is_empty()) {
-            let is_replaced = slot.new_tasks.iter().any(|task| task.state() == TaskState::Running);
+            let is_replaced =
+                slot.up_to_date_tasks.iter().any(|task| task.state() == TaskState::Running);
             if !is_replaced {
                 if stop_first_capacity == 0 || !self.must_stop_first(pass, slot, *phase) {
                     continue;
@@ -264,7 +269,7 @@ impl<'s> RollingUpdate<'s> {
 
         holds_obsolete_resource
             || slot
-                .new_tasks
+                .up_to_date_tasks
                 .iter()
                 .any(|task| is_prepared(pass, task) && is_stop_first(self.service, task))
     }
@@ -282,17 +287,17 @@ impl<'s> RollingUpdate<'s> {
         // Skip tasks stopped for external reasons, such as a node failure. They do not indicate
         // whether the new spec works.
         let Some(first) =
-            slot.created_tasks.iter().find(|task| task.should_run() || self_terminated(task))
+            slot.attempts.iter().find(|task| task.should_run() || self_terminated(task))
         else {
             return SlotPhase::Idle;
         };
-        let replaces_skipped_task = slot.created_tasks.first().is_some_and(|t| t.id != first.id);
+        let replaces_skipped_task = slot.attempts.first().is_some_and(|t| t.id != first.id);
 
         let delay_starts_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_time(first),
-            // After a node failure, the replacement may be unschedulable. It must not block other
-            // slots.
+            // An earlier task of this update was stopped from outside, for example because its node
+            // failed. If its replacement is not starting, the slot must not block the others.
             _ if replaces_skipped_task
                 && task_availability(pass, first) != SlotAvailability::Starting =>
             {
@@ -315,7 +320,7 @@ impl<'s> RollingUpdate<'s> {
     /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a
     /// missing image or command causes no downtime.
     fn start_slot_update(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wakeup: &mut WakeupTime) {
-        match slot.created_tasks.iter().rfind(|t| self_terminated(t)) {
+        match slot.attempts.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry_replacement(pass, self.service, failed, TaskState::Ready, wakeup),
             None => {
                 create_task(pass, self.service, &slot.slot, TaskState::Ready);

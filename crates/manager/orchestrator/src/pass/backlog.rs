@@ -42,6 +42,7 @@ impl Backlog {
             return;
         }
 
+        // Replace the full scope with the parts that are not queued.
         self.services = requeue(service_ids(view), &self.services);
         scope.full = false;
         scope.allocate_networks = true;
@@ -78,9 +79,9 @@ fn take_share<T>(queue: &mut Vec<T>, batches: usize) -> Vec<T> {
     queue.split_off(queue.len() - share)
 }
 
-/// Returns `all` as a queue that is consumed from the back, starting with the `pending` entries.
-/// If nodes change continuously, the queue is rebuilt before it is empty, and its last entries
-/// would otherwise never be reached.
+/// Returns `all` as a queue that is consumed from the back. The entries that were still `pending`
+/// in the previous queue are consumed first. If nodes change continuously, the queue is rebuilt
+/// before it is empty, and its last entries would otherwise never be reached.
 fn requeue<T>(all: Vec<&Id<T>>, pending: &[IdBuf<T>]) -> Vec<IdBuf<T>> {
     let pending: BTreeSet<&Id<T>> = pending.iter().map(|id| &**id).collect();
     let (carried_over, remaining): (Vec<_>, Vec<_>) =

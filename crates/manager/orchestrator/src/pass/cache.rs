@@ -79,7 +79,8 @@ impl PassCache {
                 (None, None) => {}
             }
 
-            // The scheduler view has ignored the tasks of a node that it did not know.
+            // The scheduler view ignores tasks on nodes that it does not know. Add those of a new
+            // node again.
             if let (None, Some(node)) = (old, new) {
                 for task in view.tasks_by_node(node.id()) {
                     cluster.put_task(task);

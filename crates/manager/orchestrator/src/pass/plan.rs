@@ -65,9 +65,10 @@ impl Plan {
             ..Plan::default()
         };
 
-        // When a service restarts its dependents, they get a new spec version and it records the
-        // restart. If the commit fills up between these writes, the record must be the one that is
-        // missing, so services with a new spec version (key `false`) go first.
+        // A restart of dependents writes a new spec version to each dependent, and a record of the
+        // restart to the dependency. If the commit fills up after the record but before a
+        // dependent, that dependent would never restart. Services with a new spec version (key
+        // `false`) therefore go first.
         plan.services.sort_by_key(|service| {
             let stored = view.get::<Service>(service.id());
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
@@ -114,10 +115,12 @@ impl Plan {
     /// Moves the plan's writes into `tx`; the wake-up times and service sets remain in the plan.
     /// Returns whether all writes fit in one commit; if not, the next pass recomputes the rest.
     ///
-    /// Referenced objects are written before tasks, so a truncated plan never leaves a task with an
-    /// unreserved address or an unknown volume generation. A task that is stopped for a volume is
-    /// written after its replacement, which the restart policy might not create. Each task is
-    /// written atomically.
+    /// The order of the writes keeps a truncated plan consistent:
+    ///
+    /// - Other objects precede tasks, so that no task has an unreserved address or an unknown
+    ///   volume generation.
+    /// - A task that is stopped for a volume follows its replacement. If only the stop were
+    ///   written, the restart policy might not create another replacement.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
         let mut budget = CommitBudget::new();
 
@@ -162,6 +165,7 @@ impl Plan {
                 return Ok(false);
             }
             for volume in group {
+                // Only a volume that has been stored has metadata.
                 if volume.meta.is_some() { tx.update(volume)? } else { tx.create(volume)? }
             }
         }
@@ -212,7 +216,8 @@ impl Plan {
     }
 }
 
-/// Estimates the number of bytes that the removal of an object adds to a commit.
+/// Estimates the number of bytes that the removal of an object adds to a commit: its ID, and as
+/// much again for overhead.
 fn removal_size<T>(id: &Id<T>) -> usize {
     id.len() * 2
 }
@@ -226,7 +231,8 @@ fn group_by_operation(view: &View, volumes: BTreeMap<IdBuf<Volume>, Volume>) -> 
             continue;
         }
 
-        // The stored version has the operation that this pass ends, the new version one it starts.
+        // If this pass ends an operation, only the stored version has it. If this pass starts one,
+        // only the new version has it.
         let operation = stored.and_then(replacing_operation).or(replacing_operation(&volume));
         let key = match operation {
             Some(operation) => operation.id.clone(),

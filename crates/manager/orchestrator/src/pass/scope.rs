@@ -82,7 +82,7 @@ impl Scope {
     fn add_node_change(&mut self, action: Action, node: &Node, old: Option<&Node>) {
         if let Some(old) = old {
             // A route change may free subnets.
-            if routes(old) != routes(node) {
+            if host_routes(old) != host_routes(node) {
                 self.allocate_networks = true;
                 self.retry_waiting = true;
             }
@@ -111,6 +111,7 @@ impl Scope {
     /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are
     /// ignored.
     fn add_inventory_change(&mut self, node: &Node, old: &Node) {
+        /// Returns the fields of a copy that matter to reconciliation.
         fn identity(local: &LocalVolume) -> (Option<&Id<Volume>>, &str, u64, bool) {
             (local.volume_id(), &local.name, local.generation, local.external)
         }
@@ -177,7 +178,9 @@ impl Scope {
     }
 }
 
-/// Returns whether a service change can allow another node to provide the lost copy of a volume.
+/// Returns whether a service with named volumes and placement constraints was removed or changed. A
+/// lost volume can be recovered only from a node that meets the constraints of its services, so the
+/// change may make another node eligible.
 fn may_lift_constraints(action: Action, service: &Service, old: Option<&Service>) -> bool {
     let Some(spec) = old.unwrap_or(service).task_spec() else { return false };
     spec.placement.as_ref().is_some_and(|placement| !placement.constraints.is_empty())
@@ -205,11 +208,11 @@ fn operation_step(volume: &Volume) -> Option<(&str, i32, VolumeStage)> {
     Some((&operation.id, operation.phase, operation.stage()))
 }
 
-fn routes(node: &Node) -> &[String] {
+fn host_routes(node: &Node) -> &[String] {
     node.description.as_ref().map_or(&[][..], |description| &description.host_routes)
 }
 
-/// Returns the node's description without host routes, host ports and the firewall report.
+/// Returns the node's description without the fields that do not affect scheduling.
 fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     Some(NodeDescription {
         host_routes: Vec::new(),

@@ -34,6 +34,7 @@ impl Controller for Balancer {
     const NAME: &'static str = "rebalancing";
     const MIN_RETRY_DELAY: Duration = CHECK_INTERVAL;
 
+    // Rebalancing is driven only by its timer, not by changes to the store.
     fn is_relevant(_: &Change) -> bool {
         false
     }

@@ -1,6 +1,8 @@
-//! Batches of pending tasks. Within a batch, tasks with named volumes are placed first. Tasks with
-//! a higher priority therefore belong to an earlier batch; otherwise a preempted task would take
-//! back the resources that it has freed.
+//! Divides pending tasks into batches, which are scheduled one after another.
+//!
+//! Within a batch, tasks with named volumes are placed first, regardless of priority. Tasks with a
+//! higher priority must therefore be in an earlier batch. Otherwise, the replacement of a preempted
+//! task with volumes would take back the resources that were freed for the preempting task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +17,7 @@ use crate::slot::bound_copy::mounted_names;
 /// tasks with named volumes.
 pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<PendingTasks> {
     let creators = creator_priorities(pass, &pending);
+    // The priorities at which a new batch begins.
     let mut boundaries = BTreeSet::new();
     let mut groups = Vec::new();
     for (key, tasks) in pending {
@@ -35,8 +38,8 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
 
     let mut batches: BTreeMap<usize, PendingTasks> = BTreeMap::new();
     for (priority, key, tasks) in groups {
-        // Each boundary starts a batch, from the highest priority down. The number of boundaries
-        // at or above a group's priority is therefore the position of its batch.
+        // With boundaries 10 and 5, priorities above 10 are in batch 0, those from 10 down to 6 in
+        // batch 1, and the rest in batch 2.
         let batch = boundaries.range(priority..).count();
         batches.entry(batch).or_default().insert(key, tasks);
     }
@@ -57,6 +60,7 @@ fn creator_priorities(pass: &Pass<'_>, pending: &PendingTasks) -> BTreeMap<Strin
     priorities
 }
 
+/// Returns the names of the volumes that placing the task would create.
 fn new_volume_names(pass: &Pass<'_>, service: &Service, task: &Task) -> Vec<String> {
     let Some(spec) = task.spec.as_deref() else { return Vec::new() };
     let claims = claim::claims(service, spec, task.slot).into_iter();

@@ -61,7 +61,7 @@ pub(crate) fn reclaim_address(
     let predecessor = pass
         .tasks_of_service(task.service_id())
         .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_on_healthy_node(pass, t))
-        .find(|t| t.networks.iter().any(|n| pools.is_full(pass, n.network_id())))
+        .find(|t| t.networks.iter().any(|n| pools.is_exhausted(pass, n.network_id())))
         .map(|t| t.id().to_owned());
     let Some(predecessor) = predecessor else { return error.to_string() };
 

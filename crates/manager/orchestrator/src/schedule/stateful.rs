@@ -57,8 +57,9 @@ struct RequiredMove {
 
 impl StatefulScheduler<'_> {
     /// Places or holds the tasks that depend on managed volumes, and removes them from `pending`.
-    /// Returns the preemptions, which keep their reservations until all other tasks have been
-    /// placed.
+    /// Returns the decisions to preempt other tasks. The caller applies them after all other tasks
+    /// have been placed, so that the capacity reserved for the preempting tasks stays taken until
+    /// then.
     pub(super) fn place_all(
         &mut self,
         pass: &mut Pass<'_>,
@@ -140,6 +141,7 @@ impl StatefulScheduler<'_> {
             preemptions.push(decision);
             return true;
         }
+        // A task that could not be assigned has been given a pending message, and is held.
         let Some(node_id) = apply_decision(pass, self.pools, self.cluster, service, decision)
         else {
             return true;

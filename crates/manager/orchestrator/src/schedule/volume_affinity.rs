@@ -28,7 +28,7 @@ struct Affinity<'d> {
     node_id: &'d Id<Node>,
     /// Whether the previous task is stopping on the node, which will soon free its resources.
     frees_resources_soon: bool,
-    /// The candidate's predecessor.
+    /// The running task that the task replaces, copied from its [`Candidate`].
     predecessor: Option<Predecessor<'d>>,
 }
 
@@ -125,7 +125,8 @@ fn find_affinities<'d>(
             continue;
         }
 
-        // The tasks that ran before the service went to sleep are deleted or being removed.
+        // Only the first task after a sleep prefers the recorded node. The slot then has no earlier
+        // task, or only one that is being removed.
         let is_first = previous.is_none_or(|task| task.desired_state() == TaskState::Remove);
         if is_first
             && let Some(service) = wakeable

@@ -42,6 +42,7 @@ pub(crate) fn create_task(
 
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.image_access_for(image).into();
+    // Images that the task mounts as file systems have their own access restrictions.
     let mounted = spec.container.iter().flat_map(|container| container.mounted_images());
     let restricted = mounted.filter_map(|image| service.image_access.get_key_value(image));
     let mount_image_access = restricted.map(|(image, access)| (image.clone(), *access)).collect();

@@ -44,8 +44,9 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
         return None;
     }
 
-    // The node cannot have renewed the lease after it was marked as down or the task was orphaned.
-    // A removed node has no such time, so the present is assumed until the task is orphaned.
+    // Find the latest time at which the node can have renewed the lease. That is when the task was
+    // orphaned or the node was marked as down. The time of a node's removal is not stored, so the
+    // present is assumed until the task is orphaned.
     let last_contact = match pass.node_of(task) {
         _ if task.state() == TaskState::Orphaned => status_time(task),
         _ if !task.occupies_node() => return None,

@@ -45,6 +45,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
     }
 
     let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
+    // Without a window, all restarts count. With one, only the failures within it do.
     let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
 
     let since = status_time(task) - window;
@@ -107,6 +108,8 @@ impl RestartCounts {
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
         let started_at = started_at.map_or_else(|| pass.created_at(old), UnixTime::from);
         let run_time = status_time(old).saturating_duration_since(started_at);
+        // A task that fails soon after its start is in a crash loop. With a long restart delay, it
+        // must run for twice that delay to count as stable.
         let threshold = MIN_STABLE_RUN.max(base_delay(old) * 2);
         let crashed = old.state() != TaskState::Complete && run_time < threshold;
 
@@ -126,8 +129,8 @@ fn base_delay(task: &Task) -> Duration {
 }
 
 /// Returns the number of consecutive restarts without backoff. With a restart window, backoff must
-/// not apply before `max_attempts`; otherwise early attempts would leave the window and the limit
-/// would never be reached.
+/// not apply before `max_attempts`. Otherwise, the growing delays would push the earlier attempts
+/// out of the window, and the limit would never be reached.
 fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
     let has_window = policy.window.as_ref().is_some_and(|window| !to_std(window).is_zero());
     let attempts = if has_window { policy.max_attempts } else { 0 };
@@ -146,13 +149,14 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> Duration {
     let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
     let doublings =
         failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
-    // `delay` takes the number of the attempt, and doubles from the second one.
+    // Attempt 1 of a `Backoff` has the base delay, and each further attempt doubles it.
     let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
     if doubled == base {
         return base;
     }
 
-    // The remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
+    // Add between 0 and `1 / JITTER_DIVISOR` of the delay, depending on the task's ID. The
+    // remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
     let jitter = (id::stable_hash(task.id()) % JITTER_STEPS) as u32;
     doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR)
 }

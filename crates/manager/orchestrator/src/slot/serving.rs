@@ -50,7 +50,9 @@ impl AvailabilityGuard {
 
         let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
         let parallelism = config.map_or(1, |c| c.parallelism);
-        AvailabilityGuard::new(slots, parallelism == 0 || parallelism >= total)
+        // A parallelism of 0 means unlimited.
+        let replace_all = parallelism == 0 || parallelism >= total;
+        AvailabilityGuard::new(slots, replace_all)
     }
 
     fn new(slots: BTreeMap<Slot, SlotAvailability>, replace_all: bool) -> AvailabilityGuard {
@@ -70,6 +72,8 @@ impl AvailabilityGuard {
             return true;
         }
 
+        // The last serving task waits for a starting one to take over, unless the user has chosen
+        // to replace all tasks at once.
         let is_last_serving = self.serving_count <= 1;
         if is_last_serving && self.starting_count > 0 && !self.replace_all {
             return false;

@@ -12,7 +12,7 @@ pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> b
     let Some(current) = service.spec.as_ref().and_then(task_template) else { return true };
     endpoint_matches(pass, service, task)
         && (task.spec_version == service.spec_version
-            || task.spec.as_ref().is_some_and(|old| same_spec(pass, old, current, task)))
+            || task.spec.as_ref().is_some_and(|old| is_equivalent_spec(pass, old, current, task)))
 }
 
 /// Returns the spec whose placement applies to the task: that of its service if the task is up to
@@ -54,7 +54,9 @@ fn task_template(spec: &ServiceSpec) -> Option<&TaskSpec> {
     task.as_ref()
 }
 
-fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
+/// Returns whether the specs are equal, or differ only in constraints and the task's node meets the
+/// current ones.
+fn is_equivalent_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
     if old == current {
         return true;
     }

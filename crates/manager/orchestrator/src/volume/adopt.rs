@@ -77,9 +77,10 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
     }
 }
 
-/// Returns the order in which slots are kept when the service is scaled down; lower is kept first.
-/// Slots with their own volumes are kept by number, and otherwise the task on the node with the
-/// shared volume is kept.
+/// Returns a sort key for scaling down: slots with a lower key are kept first.
+///
+/// If each slot has its own volumes, the key is the slot number. Otherwise it is 0 for a slot on
+/// the node of the service's volumes, and 1 for any other slot.
 pub(crate) fn keep_order(
     pass: &Pass<'_>,
     service: &Service,
@@ -99,7 +100,8 @@ pub(crate) fn keep_order(
 
 /// Returns whether the name of the claim's volume depends on the slot number.
 fn is_per_slot(service: &Service, claim: &Claim<'_>) -> bool {
-    // Slots are numbered from 1, so slot 0 yields a different name exactly if the number is used.
+    // Compare with the name for slot 0. Real slots are numbered from 1, so the names differ exactly
+    // if they contain the slot number.
     let name_for_slot_zero = claim::volume_name(service, claim.mount, 0);
     name_for_slot_zero.as_ref() != Some(&claim.name)
 }

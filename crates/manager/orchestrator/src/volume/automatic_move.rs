@@ -135,6 +135,7 @@ fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
     }
 
     let name = volume.name();
+    // An owner that is neither ready nor down may be about to reconnect.
     if let Some(owner) = pass.owner_of(volume)
         && !owner.is_ready()
         && !owner.is_down()

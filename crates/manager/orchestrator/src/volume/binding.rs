@@ -46,8 +46,9 @@ fn uses_separate_copy(
         return false;
     }
 
-    // For example, two services that are pinned to different nodes and both mount `data` could
-    // never run if they had to share it.
+    // The service needs its own copy if no node suits both it and the volume's other services. For
+    // example, two services that are pinned to different nodes and both mount `data` could never
+    // run if they had to share it.
     let others: Vec<&TaskSpec> =
         sharing_services(pass, volume).filter_map(Service::task_spec).collect();
     let possible_owners: Vec<&Node> = pass
@@ -61,8 +62,8 @@ fn uses_separate_copy(
         return true;
     }
 
-    // If the other services or their nodes are removed later, the service must keep the data that
-    // it has written in the meantime.
+    // A service that has already written to its own copy keeps it, even if the conflicting services
+    // or their nodes have been removed since.
     let is_pinned = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
     is_pinned && unmanaged::has_unmanaged_data(pass, service, spec, volume.name())
 }
@@ -92,6 +93,7 @@ pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &Id
         }
     };
 
+    // Generation 0 means that the volume has never had a copy.
     if volume.generation == 0 {
         volume.generation = volume.allocate_generation();
     }

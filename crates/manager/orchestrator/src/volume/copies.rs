@@ -18,8 +18,8 @@ const MAX_RETAINED_COPIES: usize = 64;
 /// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size
 /// of the object.
 const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
-/// Maximum number of generations by which a reported copy may be ahead of the managers. A node must
-/// not be able to exhaust them.
+/// Maximum number of generations by which a reported copy may be ahead of the managers. Without a
+/// limit, a node could report a number near `u64::MAX` and leave none for later copies.
 const MAX_GENERATION_GAP: u64 = 1 << 20;
 
 /// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies
@@ -110,9 +110,12 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], no
     }
 }
 
-/// Expires the ancestors of the current copy that earlier moves left on its node, before another
-/// move retires that copy. A volume that moves back and forth therefore does not fill the disks. A
-/// restore or abandonment ends the lineage, so the copies before it are retained.
+/// Expires the copies that earlier moves left on the node of the current copy. Called just before
+/// another move retires the current copy, so that a volume that moves back and forth does not fill
+/// the disks.
+///
+/// Only ancestors of the current copy expire. A copy from before a restore or abandonment has
+/// different data, and is retained.
 pub(super) fn expire_superseded(volume: &mut Volume) {
     // Follow the chain of moves back from the current generation. Generations are consecutive, so
     // the chain ends at one that a restore created, or at an abandonment, which is a gap in the
@@ -135,6 +138,7 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
 fn expire_copies(volume: &mut Volume, now: UnixTime, wakeup: &mut WakeupTime) {
+    // Newest first, so that `index` exceeds the limit for the oldest copies.
     let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
     for (index, copy) in unexpired.enumerate() {
         match copy.expires_at.as_ref().map(UnixTime::from) {

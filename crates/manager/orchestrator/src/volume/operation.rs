@@ -140,10 +140,12 @@ impl Operation {
         self.state.phase() == VolumePhase::Finalizing
     }
 
+    /// Returns each volume's record of the operation, which has that volume's own progress.
     fn states(&self) -> impl Iterator<Item = &VolumeOperation> {
         self.volumes.iter().filter_map(|volume| volume.operation.as_ref())
     }
 
+    /// Returns whether the node has reported at least `stage` for all volumes.
     fn has_reached(&self, stage: VolumeStage) -> bool {
         self.states().all(|state| state.stage() >= stage)
     }
@@ -303,13 +305,15 @@ impl Operation {
         pass: &Pass<'_>,
         wakeup: &mut WakeupTime,
     ) -> Result<bool, Failure> {
+        // A successor that is bound to the staged copy must report that it waits for the commit.
+        // One that is not bound yet is still with the scheduler.
         let mut are_prepared = true;
         for volume in &self.volumes {
             for task in pass.tasks_of_volume(volume.id()).filter(|task| is_live(task)) {
                 if uses_staged_copy(task, volume) {
                     are_prepared &= task.status.as_ref().is_some_and(|s| s.awaiting_volumes);
                 } else if let Some(successor) = replace::successor(pass, task, volume) {
-                    are_prepared &= self.is_placed(pass, successor, wakeup)?;
+                    are_prepared &= self.is_scheduling_done(pass, successor, wakeup)?;
                 }
             }
         }
@@ -318,7 +322,7 @@ impl Operation {
 
     /// Returns whether the operation need not wait for the scheduler to handle `successor`. Fails
     /// if a move has waited too long, because it would stop a task that nothing can replace.
-    fn is_placed(
+    fn is_scheduling_done(
         &self,
         pass: &Pass<'_>,
         successor: &Task,

@@ -110,7 +110,8 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
             continue;
         }
 
-        // A task with another spec belongs to an update, which proceeds regardless of the policy.
+        // A live task with another spec belongs to an update, which proceeds regardless of the
+        // restart policy.
         let others: Vec<&Task> = siblings(pass, task).collect();
         let live: Vec<&Task> = others.iter().copied().filter(|other| is_live(other)).collect();
         let has_only_successors = live.iter().all(|other| {
@@ -132,7 +133,8 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
         removed_ids.extend(live.iter().map(|successor| successor.id().to_owned()));
     }
 
-    // A task that is only shut down stays in the history and would count as the slot's last run.
+    // The successors are removed, because a task that is only shut down stays in the history and
+    // would count as the slot's last run.
     for id in &removed_ids {
         pass.raise_desired_state(id, TaskState::Remove);
     }
@@ -171,7 +173,7 @@ fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
 /// Returns the task that was stopped for the operation that `successor` waited for.
 ///
 /// If a new constraint caused a move and the move fails, the spec of the successor excludes the
-/// node that still has the data. The slot must then restart with the spec of this task.
+/// node that still has the data. The slot must then restart with the spec of the stopped task.
 fn interrupted_task<'d>(pass: &'d Pass<'_>, successor: &'d Task) -> Option<&'d Task> {
     let on_current_copies = siblings(pass, successor).filter(|task| {
         !task.volumes.is_empty() && bound_volumes(pass, task).all(|v| uses_current_copy(task, v))

@@ -172,6 +172,7 @@ pub(crate) fn pending_restart_node(
     volumes: &[&Volume],
 ) -> Option<IdBuf<Node>> {
     let node_id = restart_node(pass, task, volumes)?;
+    // The restart policy sets a start time, and creates a task only if the slot has no live one.
     let is_restart = task.start_after.is_some()
         && !siblings(pass, task).any(|other| is_live(other) && other.occupies_node());
     if is_restart { Some(node_id) } else { None }

@@ -64,6 +64,7 @@ fn inventory_node<'d>(pass: &'d Pass<'_>, spec: &TaskSpec, name: &str) -> Option
             local.volume_id().is_some_and(|id| pass.view.get_including_deleted(id).is_some());
         !local.external && !is_managed && matches_placement(node, spec)
     });
+    // `false` sorts first, so an available node wins over a larger volume.
     let best =
         candidates.min_by_key(|(node, local)| (!node.is_available(), Reverse(local.size_bytes)));
     best.map(|(node, _)| node)

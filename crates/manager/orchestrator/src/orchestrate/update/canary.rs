@@ -145,8 +145,9 @@ fn run_step(pass: &mut Pass<'_>, service: &Service, state: &CanaryState, config:
     let target = config.step_tasks(state.step, replicas);
     tasks::scale(pass, service, target);
 
-    // While canary tasks are missing, the serving ones get no more than their share among all
-    // tasks, so that they are not overloaded.
+    // While canary tasks are missing, the serving ones must not be overloaded. They get at most the
+    // share that they would have if all tasks got equal traffic: 1 canary task next to 9 regular
+    // ones gets 10%.
     let servable_percent = match tasks::serving_count(pass, service) {
         0 => 0,
         serving if serving >= target => 100,

@@ -32,7 +32,7 @@ impl RollingUpdate<'_> {
 
     /// Completes the update once the monitor period of the last new task has elapsed.
     pub fn finish(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate], wakeup: &mut WakeupTime) {
-        let running = slots.iter().flat_map(|s| &s.created_tasks).filter(|t| !t.is_terminal());
+        let running = slots.iter().flat_map(|s| &s.attempts).filter(|t| !t.is_terminal());
         let last_started_at = running.map(running_since).max().unwrap_or(self.started_at);
         let done_at = last_started_at + self.monitor_period();
         if done_at > pass.now {
@@ -59,9 +59,10 @@ impl RollingUpdate<'_> {
         }
 
         let failed: Vec<&Task> =
-            slots.iter().flat_map(|s| &s.created_tasks).filter(|t| self.is_failure(t)).collect();
+            slots.iter().flat_map(|s| &s.attempts).filter(|t| self.is_failure(t)).collect();
+        // The ratio is relative to all slots that the update has replaced or has yet to replace.
         let total =
-            slots.iter().filter(|s| s.needs_update || !s.created_tasks.is_empty()).count().max(1);
+            slots.iter().filter(|s| s.needs_update || !s.attempts.is_empty()).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
         if ratio > self.config.max_failure_ratio {
@@ -126,7 +127,8 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
         return set_status(pass, failed, UpdateState::UpdatePaused, &message);
     }
 
-    // Do not keep the failed spec as a rollback target.
+    // `roll_back_spec` has made the failed spec the previous one. It must not remain as the target
+    // of another rollback.
     service.previous_spec = None;
     service.canary = None;
     service.spec_version = std::mem::take(&mut service.previous_spec_version);

@@ -103,6 +103,7 @@ fn with_updates<'a>(pass: &'a Pass<'_>, updated: &'a [Service]) -> Vec<&'a Servi
     unchanged.chain(updated).collect()
 }
 
+/// Adds `newer` to `updated`, replacing the entries for the same services.
 fn merge(updated: &mut Vec<Service>, newer: Vec<Service>) {
     updated.retain(|old| newer.iter().all(|new| new.id != old.id));
     updated.extend(newer);

@@ -7,26 +7,25 @@ use crate::slot::restart_policy::should_restart;
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{Slot, self_terminated, tasks_by_slot};
 
-/// A slot's tasks, classified for an update.
+/// A slot's tasks, classified for an update. A task is *active* if it should run.
 pub struct SlotUpdate {
     pub slot: Slot,
-    /// Active tasks that are outdated.
+    /// Active tasks that do not match the current spec.
     pub old_tasks: Vec<Task>,
-    /// Active tasks that are up to date.
-    pub new_tasks: Vec<Task>,
+    /// Active tasks that match the current spec, even if they existed before the update.
+    pub up_to_date_tasks: Vec<Task>,
     /// Whether the slot is outdated and has no up-to-date task yet.
     pub needs_update: bool,
-    /// Tasks created by this update, oldest first.
-    pub created_tasks: Vec<Task>,
+    /// The tasks that this update has created to replace the old ones, oldest first. Includes those
+    /// that have failed or were stopped. An active one is also in `up_to_date_tasks`.
+    pub attempts: Vec<Task>,
 }
 
 impl SlotUpdate {
     /// Returns whether the new task failed and will not be retried. The old task keeps running.
     pub fn is_abandoned(&self) -> bool {
-        let Some(last) = self.created_tasks.last() else { return false };
-        !self.old_tasks.is_empty()
-            && self_terminated(last)
-            && !should_restart(last, &self.created_tasks)
+        let Some(last) = self.attempts.last() else { return false };
+        !self.old_tasks.is_empty() && self_terminated(last) && !should_restart(last, &self.attempts)
     }
 
     /// Returns whether a new task has been allowed to start while the old one is still active. A
@@ -34,14 +33,14 @@ impl SlotUpdate {
     pub fn is_overlapping(&self) -> bool {
         !self.old_tasks.is_empty()
             && self
-                .created_tasks
+                .attempts
                 .iter()
                 .any(|task| task.should_run() && task.desired_state() > TaskState::Ready)
     }
 
     /// Returns the number of tasks that this update created in the slot and that have failed.
     pub fn failure_count(&self) -> usize {
-        self.created_tasks.iter().filter(|task| self_terminated(task)).count()
+        self.attempts.iter().filter(|task| self_terminated(task)).count()
     }
 
     pub fn is_old_task_running(&self) -> bool {
@@ -77,25 +76,25 @@ fn slot_update(
     let mut update = SlotUpdate {
         slot,
         old_tasks: Vec::new(),
-        new_tasks: Vec::new(),
+        up_to_date_tasks: Vec::new(),
         needs_update: false,
-        created_tasks: Vec::new(),
+        attempts: Vec::new(),
     };
     for &task in &tasks {
         if task.should_run() {
             if matches_spec(pass, service, task) {
-                update.new_tasks.push(task.clone());
+                update.up_to_date_tasks.push(task.clone());
             } else {
                 update.old_tasks.push(task.clone());
             }
         }
         if task.spec_version == service.spec_version && pass.creation_order(task) > started_index {
-            update.created_tasks.push(task.clone());
+            update.attempts.push(task.clone());
         }
     }
 
     // A slot without an active task is judged by its last one, which may have failed permanently.
-    update.needs_update = update.new_tasks.is_empty()
+    update.needs_update = update.up_to_date_tasks.is_empty()
         && (!update.old_tasks.is_empty() || !matches_spec(pass, service, last));
     Some(update)
 }

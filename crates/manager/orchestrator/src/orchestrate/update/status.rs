@@ -24,13 +24,16 @@ pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason:
     let Some(status) = service.update_status.as_mut() else { return };
     if status.state() == UpdateState::Updating {
         status.message = format!("update in progress{suffix}");
+        // `reason` explains only an unusual state, so it is empty while the update proceeds
+        // normally.
         status.reason = if suffix.is_empty() { String::new() } else { status.message.clone() };
         pass.put_service(service);
     }
 }
 
 /// Returns a message suffix that explains why a start-first update fell back to stop-first, or an
-/// empty string. The earliest reason is used.
+/// empty string. A reason that applies to the whole service takes precedence over that of the
+/// oldest affected task.
 pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     if service.update_config().is_none_or(|c| c.order() != UpdateOrder::StartFirst) {
         return String::new();

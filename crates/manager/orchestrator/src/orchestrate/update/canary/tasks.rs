@@ -60,8 +60,8 @@ pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
 }
 
 /// Handles the canary tasks that are not part of a release in progress. The running tasks of a
-/// promoted version become regular tasks, and all others stop. Their history is kept for as long as
-/// the regular slot with the same number exists.
+/// promoted version become regular tasks, and all others stop. A stopped task is kept as history
+/// for as long as the regular slot with the same number exists.
 pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     let obsolete: Vec<Task> = pass
         .tasks_of_service(service.id())
@@ -86,8 +86,8 @@ pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     }
 }
 
-/// Adds or removes canary slots until there are `target`. They get the numbers of regular slots,
-/// which they later replace.
+/// Adds or removes canary slots until there are `target`. Each canary slot has the number of the
+/// regular slot that its task takes over after the promotion.
 pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
     let target = usize::try_from(target).unwrap_or(usize::MAX);
     let regular: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
@@ -108,8 +108,9 @@ pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
         pass.raise_desired_state(id, TaskState::Remove);
     }
 
-    // Use the numbers of existing regular slots first. Then use the lowest free numbers, which
-    // regular slots that are created later in this pass get as well.
+    // Use the numbers of existing regular slots first. If the service is being scaled up, its
+    // missing regular slots are created later in this pass with the lowest free numbers, so use
+    // those next.
     let free_numbers = (1..).filter(|number| !regular.contains(number));
     let numbers = regular.iter().copied().chain(free_numbers);
     let missing = target.saturating_sub(occupied.len()).min(pass.remaining_capacity().max(1));
