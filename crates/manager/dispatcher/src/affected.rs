@@ -93,8 +93,9 @@ impl Affected {
         let networks = versions(old, service).flat_map(|service| service_networks(view, service));
         self.mark_service(service.id(), networks);
 
-        // Once the service is gone, its tasks count as self-contained, so their changes would never
-        // make a node drop the credentials.
+        // Once the service is gone, its tasks count as self-contained, and their changes no longer
+        // recompute the credentials of their nodes. The nodes must therefore drop the credentials
+        // now.
         let revokes_auth = action == Action::Removed && service.registry_auth.is_some();
         if revokes_auth || old.is_some_and(|old| old.registry_auth != service.registry_auth) {
             let nodes =
@@ -151,7 +152,8 @@ impl Affected {
         is_removed: bool,
         old: Option<&Task>,
     ) {
-        // A task that may start now must find the services that it depends on.
+        // A task that has just been allowed to start must find the services that it depends on, so
+        // endpoint changes that were delayed are sent now.
         self.is_urgent |= old.is_some_and(|old| old.desired_state != task.desired_state);
 
         let before = old.and_then(|old| RoutingState::of(view, old));
@@ -183,6 +185,7 @@ impl Affected {
         }
     }
 
+    /// Marks the task's service as changed for the nodes on the task's networks.
     fn mark_task(&mut self, task: &Task) {
         self.mark_service(
             task.service_id(),
@@ -218,6 +221,8 @@ impl Affected {
             self.changed_peers.insert(node.id().to_owned());
         }
 
+        // A node that joins or leaves a network, or starts or stops its proxy, needs different
+        // assignments of many kinds.
         if old.is_none_or(|o| o.attachments != node.attachments)
             || old.is_some_and(|old| is_proxy_node(view, old) != is_proxy_node(view, node))
         {
@@ -299,6 +304,7 @@ impl Affected {
         let attachments = node.map_or(&[][..], |node| &node.attachments);
         let ingress_id = ingress_network(view).map(|network| network.id());
         for (service_id, networks) in &self.services {
+            // Every node is in the ingress network.
             let is_on_network = networks.iter().any(|id| {
                 ingress_id == Some(id) || attachments.iter().any(|a| a.network_id() == *id)
             });
@@ -361,8 +367,8 @@ fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
 }
 
 /// Returns whether a task has only advanced towards ready or terminal, so that no connection fails
-/// if the nodes learn of it later: it has no new address, and no backend of an existing service is
-/// withdrawn.
+/// if the nodes learn of the change later. This requires that the task has no new address, and that
+/// no backend of an existing service is withdrawn.
 fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
     let is_withdrawn = if is_ready(view, old) {
         !is_ready(view, new)

@@ -25,9 +25,11 @@ const MAX_MESSAGE_BYTES: usize = 2 << 20;
 #[derive(Debug)]
 pub(super) struct AssignmentSet {
     node_id: IdBuf<Node>,
+    /// Hash of each assignment that the agent has been sent.
     digests: FxHashMap<AssignmentKey, u64>,
     /// Number of the last peer list change sent.
     last_peer_change: u64,
+    /// Version of the last message.
     version: u64,
 }
 
@@ -95,6 +97,7 @@ impl AssignmentSet {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { (Bytes::new(), None) };
         let mut removed = self.stale_keys(scope, &desired);
+        // Keys sort in dependency order. Reverse it, so that a task is removed before what it uses.
         removed.sort_unstable_by(|a, b| b.cmp(a));
 
         let mut changes = Vec::with_capacity(desired.len());

@@ -127,7 +127,8 @@ pub(super) fn assignments_in_scope(
     let mut assignments = BTreeMap::new();
     let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
     for task in tasks.filter(|task| task.node_id() == Some(node_id)) {
-        // The view may be newer than the scope, and a task must not arrive before its volumes.
+        // The task may have been bound to a volume in a commit that the scope does not include yet.
+        // It must not arrive before that volume, so its volumes are always added.
         let volumes = task.volumes.iter().filter_map(|bound| view.get::<Volume>(bound.volume_id()));
         add_volumes(view, node_id, volumes, &mut assignments);
         add_task(task, &mut assignments);
@@ -141,6 +142,8 @@ pub(super) fn assignments_in_scope(
         add_node_assignments(view, node, &networks, &mut assignments);
     }
 
+    // Removed services keep their endpoints while their tasks run, and the attached containers of a
+    // node are published like a service.
     if scope.all {
         let mut ids: Vec<IdBuf<Service>> =
             view.all::<Service>().map(|s| s.id().to_owned()).collect();
@@ -165,7 +168,7 @@ pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<IdBuf<Network>
     let live = view.tasks_by_node(node.id()).filter(|t| !t.is_terminal());
     let used = live.flat_map(|t| t.networks.iter().map(|a| a.network_id()));
 
-    // Hundreds of tasks share a few networks.
+    // Remove duplicates before copying the IDs, because hundreds of tasks share a few networks.
     let networks: BTreeSet<&Id<Network>> =
         attached.chain(used).chain(ingress_network(view).map(Network::id)).collect();
     networks.into_iter().map(Id::to_owned).collect()

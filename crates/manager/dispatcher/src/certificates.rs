@@ -34,7 +34,8 @@ pub(super) fn add_assignments(
     }
 }
 
-/// Returns what the proxies receive of a certificate: the chain to serve and a pending challenge.
+/// Returns the parts of a certificate that the proxies receive: the chain to serve, and the
+/// response to a pending challenge.
 fn assigned(
     certificate: &Certificate,
 ) -> (Option<CertificateAssignment>, Option<&ChallengeAssignment>) {

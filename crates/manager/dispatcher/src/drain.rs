@@ -68,7 +68,8 @@ async fn drain_node(
     wait_applied(shared, node_id, scope).await;
 
     let Some(session) = shared.sessions.get(node_id) else {
-        // The node's report was lost with its session.
+        // The node's list of draining tasks was lost with its session. Assume that requests remain,
+        // unless the node is down or removed.
         return shared.store.view().get::<Node>(node_id).is_some_and(|node| !node.is_down());
     };
     // If the wait times out or the session closes, requests may remain.

@@ -71,6 +71,8 @@ impl EndpointCache {
 
         for (old, new) in view.changes_since::<Node>(&before) {
             let Some(node) = old.or(new) else { continue };
+            // The backends on a node change when it goes down or comes back. A node that does not
+            // exist counts as down.
             if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
                 for task in view.tasks_by_node(node.id()) {
                     self.invalidate(task.service_id());
@@ -85,7 +87,8 @@ impl EndpointCache {
     fn track_removed_services(&mut self, before: &View) {
         let view = &self.view;
 
-        // A service that was removed before the first view is known only from its tasks.
+        // Version 0 is the empty view of a new cache. A service that was removed before the cache
+        // was created appears in no change, and is known only from its tasks.
         if before.version() == 0 {
             let owners = view.first_task_per_service().map(|task| task.service_id());
             let removed = owners.filter(|id| view.get::<Service>(id).is_none());
@@ -207,8 +210,8 @@ pub(super) fn has_static_address(task: &Task) -> bool {
     task.spec.as_deref().is_some_and(|spec| spec.has_static_address())
 }
 
-/// Keeps one backend per address. The predecessor of a task with a static address can reappear
-/// along with its node.
+/// Keeps one backend per address. Two tasks can have the same static address if a node went down,
+/// its task was replaced, and the node then returns with the old task.
 fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
     // The task that should run comes first and keeps the address.
     backends.sort_by_key(|backend| {
@@ -420,6 +423,7 @@ pub(super) fn is_starting(view: &View, task: &Task) -> bool {
 pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<IdBuf<Network>> {
     let spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let targets = spec.map_or(&[][..], |t| &t.networks).iter().map(|c| c.network_id());
+    // Skip the networks that have not been allocated a subnet yet.
     let targets = targets.filter(|id| {
         view.get_including_deleted::<Network>(id)
             .is_some_and(|n| !n.subnet.is_empty() || n.is_configured_per_node())

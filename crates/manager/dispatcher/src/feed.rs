@@ -32,6 +32,8 @@ pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscript
             None => Some(events.next().await),
         };
 
+        // Merge the commits that are already queued. `event` is `None` if a deadline ended the
+        // wait.
         let mut changes = new_tasks.resume();
         for count in 1..=MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
@@ -40,10 +42,12 @@ pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscript
             for change in &commit.changes {
                 changes.record(&view, change);
             }
-            // A commit that is read after the last iteration would be lost.
+            // The last iteration must not take another commit from the queue, because nothing would
+            // record it.
             event = if count < MAX_COALESCED_COMMITS { events.next().now_or_never() } else { None };
         }
 
+        // Each pacer holds back the changes that can wait, and releases those that are due.
         changes.http = latest_http(shared).take_changes();
         pacer.pace(&shared.store.view(), &mut changes, Instant::now());
         new_tasks.pace(&mut changes, Instant::now());
@@ -65,6 +69,7 @@ async fn notify(shared: &Shared, changes: &Affected) {
         if changes.affects_session(&session.node_id) {
             session.message_changed.notify_one();
         }
+        // The returned change number is needed only to wait for the node, which the feed does not.
         let _ = session.queue_changes(changes.scope_for(&view, &session.node_id));
     }
 

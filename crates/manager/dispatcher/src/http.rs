@@ -77,6 +77,7 @@ impl HttpCache {
 
         super::certificates::add_assignments(&self.view, scope, assignments);
 
+        // A scope that includes the settings includes the whole configuration of the proxy.
         if scope.covers(&AssignmentKey::HttpSettings) {
             let settings = cluster_settings(&self.view).cloned().unwrap_or_default();
             let settings = to_assignment(Item::HttpSettings(settings));
@@ -97,6 +98,7 @@ impl HttpCache {
             outdated.extend(old.or(new).map(|service| service.id().to_owned()));
             references_may_differ |= service::reference_may_differ(old, new);
         }
+        // The remaining causes affect only services that already have an assignment.
         if self.services.is_empty() {
             return outdated;
         }

@@ -131,8 +131,9 @@ struct Shared {
     /// leader simultaneously, computing their assignments in parallel would starve Raft heartbeats,
     /// and this manager would lose leadership.
     cache: tokio::sync::Mutex<AssignmentCache>,
-    /// Separate from `cache`, because the feed must not queue behind the sessions. Views are read
-    /// while it is locked.
+    /// Has its own lock, so that the feed does not wait behind the sessions that queue for `cache`.
+    /// The store's view is read only after locking, so that this cache never advances to an older
+    /// view.
     http: Mutex<http::HttpCache>,
 }
 
@@ -209,9 +210,11 @@ impl Dispatcher {
     async fn serve(&self, receivers: &mut Receivers) -> Result<(), DispatchError> {
         let shared = &self.shared;
 
-        // After a panic, a node may have been waiting for this run to answer its status report.
+        // If this run follows a panic, a node may have been waiting for the answer to a status
+        // report in the meantime. Give each session a full heartbeat timeout from now.
         let timeout = liveness::heartbeat_timeout(&shared.store.view());
-        shared.sessions.extend_for_stall(timeout, timeout);
+        let stall = timeout;
+        shared.sessions.extend_for_stall(stall, timeout);
 
         tokio::select! {
             () = shared.leadership_lost.cancelled() => Ok(()),
@@ -383,6 +386,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             result => result?,
         }
 
+        // A node that runs a singleton renews its lease with each heartbeat, and may need to send
+        // them more often.
         let mut lease = None;
         if session.needs_lease(|| lease::is_needed(&self.shared.store.view(), &session.node_id)) {
             period = period.min(lease::RENEW_INTERVAL);
@@ -434,7 +439,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<NetworksAppliedResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let request = request.into_inner();
-        // Recorded first, so that a drain that waits for the version observes the tasks.
+        // The draining tasks are recorded before the version. A drain that is woken by the version
+        // then sees the list that belongs to it.
         session.record_draining(request.draining_task_ids);
         session.record_applied(request.version);
         Ok(Response::new(NetworksAppliedResponse {}))

@@ -34,7 +34,8 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 /// daemon reconnects within this time even on a busy host. A failed host does not close its
 /// session.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
-/// Number of deadline checks per heartbeat period while a node is late. Otherwise, there is one.
+/// Number of deadline checks per heartbeat period while a node is late. At other times, there is
+/// one check per period.
 const CHECKS_PER_PERIOD: u32 = 4;
 
 /// Returns the heartbeat period.
@@ -62,7 +63,8 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
     loop {
         let period = heartbeat_period(&shared.store.view());
         let now = Instant::now();
-        // A node without a session has no deadline, and is always late.
+        // A node without a session has no deadline. Treat it as due now, so that checks are
+        // frequent.
         let next_deadline =
             if has_missing_nodes { Some(now) } else { shared.sessions.next_deadline() };
         let due = now + check_delay(period, next_deadline.map(|deadline| deadline - now));
@@ -102,6 +104,8 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
 
 /// Returns the delay before the next check, given the time until the earliest deadline of a node.
 fn check_delay(period: Duration, remaining: Option<Duration>) -> Duration {
+    // A punctual node always has at least three periods left, so a node with less than two has
+    // missed a heartbeat.
     let is_late = remaining.is_some_and(|remaining| remaining < period * 2);
     if is_late { period / CHECKS_PER_PERIOD } else { period }
 }

@@ -2,8 +2,9 @@
 //! of a service to every node on its networks, so one update per task would cost the square of the
 //! number of tasks on each node.
 //!
-//! Only progress is delayed. New addresses, withdrawn backends, and the first ready task and last
-//! change of a service are sent immediately, together with everything that was delayed.
+//! Only the normal progress of tasks is delayed. These changes are sent immediately, together with
+//! everything that was delayed: a new address, a withdrawn backend, the first ready task of a
+//! service, and the change after which none of its tasks is starting or stopping.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,9 @@ use tokio::time::Instant;
 use super::affected::Affected;
 use super::endpoint::{is_ready, is_routable};
 
-/// Interval between updates per node and task, to which the cost of an update is proportional.
+/// The interval between updates is this time multiplied by the numbers of nodes and tasks, because
+/// the cost of an update is proportional to both. For example, 10 nodes and 1,000 tasks give 400
+/// ms.
 const INTERVAL_PER_NODE_AND_TASK: Duration = Duration::from_micros(40);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -27,7 +30,8 @@ pub(super) struct Pacer {
     services: BTreeMap<IdBuf<Service>, BTreeSet<IdBuf<Network>>>,
     /// Delayed services whose backends in the HTTP proxy changed too.
     routed: BTreeSet<IdBuf<Service>>,
-    /// Services with tasks that are starting or stopping, of which a ready task has been sent.
+    /// Services that still have starting or stopping tasks, but whose first ready task has been
+    /// sent.
     serving: BTreeSet<IdBuf<Service>>,
     /// Earliest time of the next update that is not urgent.
     next_update: Option<Instant>,
@@ -39,7 +43,8 @@ impl Pacer {
         if self.services.is_empty() { None } else { self.next_update }
     }
 
-    /// Either takes the endpoint changes out of `changes`, or adds the delayed ones to them.
+    /// Delays the endpoint changes by taking them out of `changes` if all of them can wait.
+    /// Otherwise, adds the changes that were delayed earlier to `changes`.
     pub(super) fn pace(&mut self, view: &View, changes: &mut Affected, now: Instant) {
         let mut can_wait = !changes.is_urgent && self.next_update.is_some_and(|next| now < next);
         // Every service must be observed, even once it is clear that the update cannot wait.
@@ -74,6 +79,7 @@ impl Pacer {
             return !is_first_ready;
         }
 
+        // If no task is in transition, this is the service's last change, which is sent at once.
         self.serving.remove(id);
         in_transition
     }

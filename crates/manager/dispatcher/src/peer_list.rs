@@ -12,8 +12,8 @@ use swarm_api::{Assignment, AssignmentChange, Node, PeerAssignment};
 use swarm_raft_store::View;
 use swarm_rpc::{AssignmentsMessage, ManagerPeer};
 
-/// Peers in one view, ordered by their last change. Removed nodes remain as tombstones; there are
-/// few per term.
+/// Peers in one view, ordered by their last change. The removal of a node stays in the list as a
+/// change until the end of the term. Few nodes are removed per term, so the list stays small.
 #[derive(Debug, Default)]
 pub(crate) struct PeerList {
     view: View,
@@ -64,6 +64,7 @@ impl PeerList {
 
     fn record_change(&mut self, action: Action, peer: PeerAssignment) {
         self.last_change += 1;
+        // Only the latest change of each node is kept.
         if let Some(previous) =
             self.last_change_by_node.insert(peer.id().to_owned(), self.last_change)
         {

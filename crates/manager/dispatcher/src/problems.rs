@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::Dispatcher;
 use crate::session::Session;
 
+/// Stores the report in the node's session, replacing the previous one.
 pub(crate) fn record(session: &Session, report: &ProblemReport, now: UnixTime) {
     let problems = incoming(&report.problems, &session.node_id, now);
     *session.problems.lock() = Some((Instant::now(), problems));
@@ -24,6 +25,8 @@ impl Dispatcher {
         let mut report = Report::default();
         for node in view.all::<Node>() {
             let session = self.shared.sessions.get(node.id());
+            // Take the problems of a recent report. For any other node, find how long it has been
+            // silent, which is unknown if it has never reported.
             let silence = match session.and_then(|session| session.problems.lock().clone()) {
                 Some((received_at, problems)) if received_at.elapsed() < MAX_REPORT_AGE => {
                     report.problems.extend(problems);

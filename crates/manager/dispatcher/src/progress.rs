@@ -11,9 +11,13 @@ const MAX_TRACKED_MESSAGES: usize = 64;
 /// Progress of one session. Change numbers and message versions increase monotonically.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
+    /// Number of changes that have affected the node.
     change_count: u64,
+    /// Messages that the node has not acknowledged, oldest first.
     sent: VecDeque<SentMessage>,
+    /// Version of the last message sent.
     version: u64,
+    /// Highest version that the node has acknowledged.
     applied_version: u64,
 }
 
@@ -43,8 +47,8 @@ impl Progress {
     /// Records that messages up to `version` cover the first `change_count` changes.
     pub(super) fn record_sent(&mut self, version: u64, change_count: u64) {
         self.version = self.version.max(version);
-        // If the queue is full, its newest entry is replaced. The new entry covers its changes too,
-        // so they only settle later.
+        // If the queue is full, the new entry replaces the newest one. No change is lost: those of
+        // the replaced entry settle when the new one is acknowledged.
         self.sent.truncate(MAX_TRACKED_MESSAGES - 1);
         self.sent.push_back(SentMessage { version: self.version, change_count });
     }

@@ -47,6 +47,7 @@ pub(super) async fn register(
             )?;
         }
 
+        // Two nodes must not have the same address. In a conflict, one of them is marked down.
         let conflict = description.and_then(|description| {
             AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
@@ -94,9 +95,10 @@ enum Registration {
     Replaced(IdBuf<Node>),
 }
 
-/// Returns whether the registering node wins an address conflict. The node that connects from the
-/// address wins. Otherwise the existing node wins, unless it is disconnected and its host has
-/// rejoined as the new node.
+/// Returns whether the registering node wins an address conflict. It wins in two cases:
+///
+/// - The other node is disconnected, and its host has rejoined as the registering node.
+/// - The registering node connects from the disputed address, and the other node does not.
 fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) -> bool {
     let other_remote =
         shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote_addr());
@@ -118,6 +120,7 @@ fn accept_registration(
     if let Some(description) = description {
         updated.description = Some(sanitize_description(description, node));
     }
+    // Other nodes that lose their claim to the hostname must be written too.
     let previous_owners = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
 
     let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
@@ -308,6 +311,7 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
         && validate_node::is_within_size_limit(disk)
     {
         let stored = &mut updated.status.get_or_insert_default().disk;
+        // An absent value is equivalent to the default, which therefore causes no write.
         if stored.clone().unwrap_or_default() != *disk {
             *stored = Some(disk.clone());
         }

@@ -44,7 +44,8 @@ pub(super) struct Session {
     deadline: Mutex<Instant>,
     /// The latest problems of the node, with the time of their receipt.
     pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
-    /// Cached lease requirement, with the singleton change count at which it was computed.
+    /// The value of `Pending::singleton_changes` when the lease requirement was last computed, and
+    /// whether a lease was needed.
     lease_cache: Mutex<Option<(u64, bool)>>,
     /// Time of the last write caused by a heartbeat.
     last_write: Mutex<Option<Instant>>,
@@ -119,8 +120,10 @@ impl Session {
     }
 
     /// Returns whether the node needs a lease. This runs on every heartbeat and a node may have
-    /// hundreds of tasks, so `compute` is called only after its singletons change. Any view read by
-    /// `compute` includes the changes passed to [`Self::queue_changes`].
+    /// hundreds of tasks, so `compute` is called only after its singletons change.
+    ///
+    /// `compute` must read the store's view itself. A view that was read earlier could lack a
+    /// change that has already been counted, and the outdated result would be cached.
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singleton_changes;
         let cached = *self.lease_cache.lock();
@@ -203,7 +206,8 @@ impl Session {
         self.wake_limiter.lock().try_acquire(WAKE_RATE, now.into())
     }
 
-    /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
+    /// Extends the deadline by `delay`, the time for which the leader was stalled, but not beyond
+    /// `grace` from now.
     fn extend_for_stall(&self, delay: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
         let extended = (*deadline + delay).min(Instant::now() + grace);

@@ -19,14 +19,16 @@ use super::{DispatchError, Shared};
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of updates per batch.
 const MAX_BATCH_UPDATES: usize = 20_000;
-/// Capacity of the report queue. Agents wait when it is full. A batch that contains the reports of
-/// all nodes updates adjacent tasks, and therefore copies far fewer pages of the store per task.
+/// Capacity of the report queue. Agents wait when it is full. It is large enough for one batch to
+/// contain a report from each node. Such a batch updates tasks that are adjacent in the store, and
+/// therefore copies far fewer of its pages per task.
 pub(super) const REPORT_QUEUE_CAPACITY: usize = 8192;
 
 /// Maximum total size of the queued reports in bytes.
 const MAX_QUEUED_BYTES: u32 = 64 << 20;
 
-/// Limits the memory of queued reports, which remain queued if their request is canceled.
+/// Limits the memory of queued reports, with one permit per byte. A report holds its permits until
+/// it is written, because it remains queued even if its request is canceled.
 pub(super) struct ReportMemory(Arc<Semaphore>);
 
 impl Default for ReportMemory {
@@ -36,7 +38,8 @@ impl Default for ReportMemory {
 }
 
 impl ReportMemory {
-    /// Waits until `updates` fit, or until the queue is empty if they exceed the limit.
+    /// Waits until `updates` fit. A report that alone exceeds the limit waits
+    /// until the queue is empty.
     pub(super) async fn reserve(
         &self,
         updates: &[TaskStatusUpdate],
@@ -52,6 +55,7 @@ impl ReportMemory {
 pub(super) struct Report {
     pub(super) node_id: IdBuf<Node>,
     pub(super) updates: Vec<TaskStatusUpdate>,
+    /// Releases the report's share of [`ReportMemory`] when dropped.
     pub(super) _memory: Option<OwnedSemaphorePermit>,
     /// Receives the rejected updates after the report is committed.
     pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,

@@ -151,8 +151,9 @@ async fn complete_message(
     assignment_set: &mut AssignmentSet,
 ) -> AssignmentsMessage {
     let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
-    // Clear the pending changes first; the view below includes them.
-    let (_, change_seq) = session.take_pending();
+    // Take the pending changes before reading the view, so that the view includes all of them. The
+    // complete set makes their scope irrelevant.
+    let (_, last_change) = session.take_pending();
     let view = shared.store.view();
     peers.advance(&view);
 
@@ -160,7 +161,7 @@ async fn complete_message(
     latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all);
 
     let first = assignment_set.complete_message(all, peers);
-    session.record_sent(assignment_set.version(), change_seq);
+    session.record_sent(assignment_set.version(), last_change);
     first
 }
 
@@ -171,7 +172,7 @@ async fn incremental_messages(
     assignment_set: &mut AssignmentSet,
 ) -> Vec<AssignmentsMessage> {
     let AssignmentCache { endpoints, peers } = &mut *shared.cache.lock().await;
-    let (mut scope, change_seq) = session.take_pending();
+    let (mut scope, last_change) = session.take_pending();
     if scope.is_empty() {
         return Vec::new();
     }
@@ -189,7 +190,7 @@ async fn incremental_messages(
     latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired);
 
     let messages = assignment_set.incremental_messages(&scope, desired, peers);
-    session.record_sent(assignment_set.version(), change_seq);
+    session.record_sent(assignment_set.version(), last_change);
     messages
 }
 

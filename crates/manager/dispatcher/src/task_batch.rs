@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::affected::Affected;
 
-/// Number of nodes in a batch from which the next batch is delayed.
+/// Minimum number of nodes in a batch for the next batch to be delayed.
 const MIN_NODES: u32 = 100;
-/// Interval between batches for each node in the earlier one.
+/// Delay of the next batch for each node in the previous batch.
 const INTERVAL_PER_NODE: Duration = Duration::from_micros(200);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,6 +23,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct TaskBatch {
     tasks_by_node: BTreeMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
+    /// Earliest time of the next batch, or `None` if it need not wait.
     not_before: Option<Instant>,
 }
 
@@ -32,7 +33,8 @@ impl TaskBatch {
         if self.tasks_by_node.is_empty() { None } else { self.not_before }
     }
 
-    /// Returns the changes to which the next commits are added. They contain the delayed tasks.
+    /// Starts the next set of changes with the delayed tasks. The caller adds new commits to it,
+    /// and passes it to [`Self::pace`].
     pub(super) fn resume(&mut self) -> Affected {
         let mut changes = Affected::default();
         changes.tasks_by_node = std::mem::take(&mut self.tasks_by_node);
@@ -46,6 +48,7 @@ impl TaskBatch {
             return;
         }
 
+        // The tasks are sent now. The more nodes they reach, the longer the next batch waits.
         let nodes = u32::try_from(changes.tasks_by_node.len()).unwrap_or(u32::MAX);
         let interval = INTERVAL_PER_NODE.saturating_mul(nodes).min(MAX_INTERVAL);
         self.not_before = if nodes >= MIN_NODES { Some(now + interval) } else { None };

@@ -27,7 +27,7 @@ use crate::http_settings::is_proxy_node;
 
 /// Maximum number of entries that are read from one report.
 const MAX_REPORT_ENTRIES: usize = 20_000;
-/// Period over which rates are averaged, unless heartbeats are less frequent than by default.
+/// Minimum period over which rates are averaged. It is extended if heartbeats are infrequent.
 const MIN_RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Minimum number of heartbeat periods in the rate window. One report more or less then changes a
 /// rate by at most 10%.
@@ -147,7 +147,8 @@ impl TrafficRecords {
     pub fn has_all_rates(&self, view: &View) -> bool {
         let window = self.0.lock().rate_window;
 
-        // Allow for about two heartbeat periods since the last report.
+        // The window spans at least `MIN_REPORTS_PER_WINDOW` heartbeat periods. Allow two of those
+        // parts since the last report, so that one late heartbeat is tolerated.
         let max_delay = window / MIN_REPORTS_PER_WINDOW * 2;
         self.coverage(view).is_some_and(|coverage| {
             coverage.from.elapsed() >= window && coverage.until.elapsed() <= max_delay

@@ -26,8 +26,8 @@ const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SAMPLES_PER_SECOND: u32 = 20_000;
 /// Number of sampling intervals after which a node's report expires.
 const EXPIRY_INTERVALS: u32 = 3;
-/// Maximum number of node histories, and of service histories, at 13 KB each. Any further objects
-/// have only current values.
+/// Maximum number of node histories. The same limit applies to service histories. A history takes
+/// 13 KB, and any further objects have only current values.
 const MAX_HISTORIES: usize = 5_000;
 
 /// Returns the sampling interval for nodes.
@@ -197,7 +197,8 @@ fn sum_by_service<'a>(
     sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
 
-/// Returns all samples since `from`, or only the newest samples if it is `None`.
+/// Returns one series per object, with its samples since `from`. The series has only the newest
+/// sample if `from` is `None`, or if the object has no history in that period.
 fn series<T>(
     newest: &BTreeMap<IdBuf<T>, UsageSample>,
     histories: &Histories<T>,

@@ -168,8 +168,10 @@ pub(super) struct AddressConflict {
     /// ID of the other node.
     pub(super) node_id: IdBuf<Node>,
     hostname: String,
-    /// Address kind (`data-path` or `advertise`) and the address.
-    address: (&'static str, String),
+    /// Kind of the address, as in the name of its option: `data-path` or `advertise`.
+    kind: &'static str,
+    /// The address that both nodes claim.
+    address: String,
     /// Whether the other node is currently not ready.
     is_not_ready: bool,
     /// Whether the registering node connects from the other node's host.
@@ -199,8 +201,9 @@ impl AddressConflict {
         let others = view.all::<Node>().filter(|other| other.id != node.id);
         let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = others.partition(|n| n.is_ready());
 
-        // A node that is not ready may only be rebooting, so it keeps its addresses against new
-        // claims. It does not keep them against a node that already had the same addresses.
+        // A node that is not ready may only be rebooting, so its addresses stay reserved for a
+        // while. The reservation does not apply if the registering node is already stored with the
+        // addresses that it reports.
         let mut candidates = ready;
         if !is_unchanged {
             candidates.extend(not_ready.into_iter().filter(|other| retains_addresses(other, now)));
@@ -217,17 +220,19 @@ impl AddressConflict {
         let existing = other.description.as_ref()?;
         let data_path_addr = &description.data_path_addr;
         let listen_addr = &description.listen_addr;
-        let address = if !data_path_addr.is_empty() && *data_path_addr == existing.data_path_addr {
-            ("data-path", data_path_addr.clone())
-        } else if !listen_addr.is_empty() && *listen_addr == existing.listen_addr {
-            ("advertise", listen_addr.clone())
-        } else {
-            return None;
-        };
+        let (kind, address) =
+            if !data_path_addr.is_empty() && *data_path_addr == existing.data_path_addr {
+                ("data-path", data_path_addr.clone())
+            } else if !listen_addr.is_empty() && *listen_addr == existing.listen_addr {
+                ("advertise", listen_addr.clone())
+            } else {
+                return None;
+            };
 
         Some(Self {
             node_id: other.id().to_owned(),
             hostname: other.hostname().to_owned(),
+            kind,
             address,
             is_not_ready: !other.is_ready(),
             is_same_host: remote_ip.is_some_and(|ip| other.has_address(ip)),
@@ -236,15 +241,16 @@ impl AddressConflict {
 
     /// Returns whether the conflicting address is `remote_ip`.
     pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
-        let (_, addr) = &self.address;
         // An advertise address has a port, and a data-path address has none.
+        let addr = &self.address;
         let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
         ip.is_some() && ip == remote_ip
     }
 
     /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
     fn describe(&self, hostname: &str, id: &Id<Node>) -> String {
-        let (kind, addr) = &self.address;
+        let kind = self.kind;
+        let addr = &self.address;
         format!(
             "{kind} address {addr} is already used by node {hostname} ({id}): specify a unique \
              address with --{kind}-addr"

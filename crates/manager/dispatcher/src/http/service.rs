@@ -46,7 +46,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// An address that does not resolve has no target, so the requests are denied.
+    /// Sets the service and port that the address of `auth` resolves to. If it does not resolve,
+    /// the target is left empty, and the proxy denies the requests.
     fn set_target(&self, service: &Service, auth: &mut HttpForwardAuth) {
         let resolver = self.auth.get_or_init(|| AuthResolver::new(self.view.all::<Service>()));
         let target = resolver.resolve(service, &auth.address);
@@ -96,8 +97,8 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
 
     let mut backends = Vec::new();
     for task in view.tasks_by_service(service.id()).filter(|task| is_ready(view, task)) {
-        // A canary task that was superseded or rolled back would receive the share of the stable
-        // tasks until it is shut down.
+        // Skip a canary task that was superseded or rolled back. The proxy would count it as a
+        // stable task, and send it requests until it is shut down.
         if task.canary && !service.is_current_task(task) {
             continue;
         }
@@ -105,6 +106,7 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
         let Some(attachment) = task.networks.iter().find(|a| a.network_id == ingress.id) else {
             continue;
         };
+        // Drop the prefix length, if the address has one.
         let address = attachment.address.split('/').next().unwrap_or_default();
         if address.is_empty() || attachment.detaching {
             continue;
@@ -122,15 +124,17 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     backends
 }
 
-/// Maps the ports that the last update has changed to their previous values, if that update
-/// replaces `task`. For example, if a route changes from port 80 to 8080, the old tasks still
-/// listen on 80. A port is not mapped if its routes had different ports before, because one route
-/// could then expose the port of another.
+/// Returns the ports on which an old `task` still listens during an update, keyed by the new port
+/// of the route. For example, if a route changes from port 80 to 8080, the old tasks get the entry
+/// `8080 => 80`.
+///
+/// If routes that now share a port had different ports before, that port has no entry, because one
+/// route could then expose the port of another.
 fn port_overrides(service: &Service, task: &Task) -> BTreeMap<u32, u32> {
-    let is_replaced = task.spec_version == service.previous_spec_version
+    let has_previous_spec = task.spec_version == service.previous_spec_version
         && task.spec_version != service.spec_version;
     let previous = match &service.previous_spec {
-        Some(previous) if is_replaced => previous,
+        Some(previous) if has_previous_spec => previous,
         _ => return BTreeMap::new(),
     };
 

@@ -102,8 +102,9 @@ impl Broker {
             follow,
         };
 
-        // Per-commit work is charged to the subscriber's request budget. When the leader's term
-        // ends, the task is aborted, so that shutdown does not wait for a throttled subscriber.
+        // The task is spawned within the budget of the subscriber's request, which pays for its
+        // work after each commit. When the leader's term ends, the task is aborted, so that
+        // shutdown does not wait for a throttled subscriber.
         let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
         self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(task));
         Ok(messages)
@@ -125,6 +126,7 @@ impl Broker {
     /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and
     /// the node should stop publishing.
     pub async fn publish(&self, node_id: &Id<Node>, message: PublishLogsMessage) -> bool {
+        // The lock must be released before the send below, which can wait for the subscriber.
         let (messages, sink) = {
             let mut state = self.shared.state();
             let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
@@ -214,6 +216,8 @@ fn unresolved(error: ResolveError, reference: &str) -> ApiError {
     }
 }
 
+/// Rejects a selector that does not suit the kind of log. For access logs, an empty selector is
+/// valid.
 fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Result<(), ApiError> {
     if !access_log {
         if *selector == LogSelector::default() {

@@ -146,6 +146,8 @@ impl Subscription {
         let is_stalled = self.sink.capacity() == 0;
 
         for (node_id, progress) in &mut self.nodes {
+            // Request the logs of new tasks. If the node has no listener, it gets a short time to
+            // open one.
             if !progress.unrequested_tasks.is_empty() {
                 let mut message = progress.build_request(&self.id, &self.options);
                 message.service_names.clone_from(&self.service_names);
@@ -274,6 +276,7 @@ impl NodeProgress {
     fn build_request(&self, id: &str, options: &LogOptions) -> SubscriptionMessage {
         let mut options = options.clone();
         if self.is_resuming {
+            // Request none of the existing lines.
             options.tail = 0;
         }
         SubscriptionMessage {
@@ -314,6 +317,7 @@ fn has_started(task: &Task) -> bool {
 /// Returns the non-terminal tasks of each slot. If none of them has started, also returns the most
 /// recent task that ran, because its logs show why it exited.
 fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
+    // Global tasks all have slot number 0, and are distinguished by their node.
     let mut slots: BTreeMap<(u64, Option<&Id<Node>>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
         let global_task_node = if task.slot == 0 { task.node_id() } else { None };

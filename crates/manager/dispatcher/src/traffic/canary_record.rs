@@ -1,5 +1,5 @@
-//! The traffic of the current step of a canary release, per node so that one node's reports can be
-//! set aside.
+//! The traffic of the current step of a canary release. It is recorded per node, so that the
+//! analysis can disregard the reports of a single node.
 
 use std::collections::HashMap;
 
@@ -51,12 +51,12 @@ impl CanaryRecord {
             *self = CanaryRecord { step, ..CanaryRecord::default() };
         }
 
-        // The late reports of a superseded canary version must not make the stable version look
-        // worse.
+        // A version between the stable and the current one is a superseded canary. Its late reports
+        // count for neither, so that they do not make the stable version look worse.
         let is_stable = entry.spec_version <= service.previous_spec_version;
         let is_canary = entry.spec_version == service.spec_version;
-        // Requests from before the first canary task would compare the versions in different
-        // periods.
+        // Until the canary receives traffic, only the stable version has requests. Counting those
+        // would compare the versions in different periods.
         let is_split = service.canary.as_ref().is_some_and(|state| state.percent > 0);
         if step.is_none() || !is_split || !(is_canary || is_stable) {
             return;

@@ -28,6 +28,7 @@ impl TrafficCounts {
     pub(super) fn from_report(entry: &HttpTraffic) -> Self {
         let requests = entry.requests.min(Self::MAX_REPORTED_REQUESTS);
         let mut counts = Self { requests, errors: entry.errors.min(requests), ..Self::default() };
+        // The buckets together must not contain more requests than were reported.
         let mut remaining = requests;
         for (bucket, reported) in counts.latency_buckets.iter_mut().zip(&entry.latency_buckets) {
             *bucket = remaining.min(*reported);

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::canary_record::CanaryRecord;
 use super::counts::TrafficCounts;
 
-/// Number of slots into which the rate window is divided.
+/// Number of intervals into which the rate window is divided. Reports within one interval are
+/// summed, which bounds the memory per service.
 const SLOTS_PER_WINDOW: u32 = 20;
 
 #[derive(Debug, Default)]
@@ -23,6 +24,7 @@ pub(super) struct ServiceRecord {
     slots: VecDeque<Slot>,
 }
 
+/// The requests that were reported in one interval of the rate window.
 #[derive(Debug)]
 struct Slot {
     start: Instant,

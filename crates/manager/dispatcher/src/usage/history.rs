@@ -71,6 +71,7 @@ struct Level {
     samples: VecDeque<PackedSample>,
     /// Sum of the input samples that have not been averaged yet.
     sum: [f32; VALUE_COUNT],
+    /// Number of input samples in `sum`.
     count: usize,
 }
 
@@ -97,6 +98,7 @@ impl Level {
         if self.samples.len() == capacity {
             self.samples.pop_front();
         } else if self.samples.is_empty() {
+            // Allocate the final size at once, so that growth does not overshoot it.
             self.samples.reserve_exact(capacity);
         }
         self.samples.push_back(mean);
@@ -104,13 +106,14 @@ impl Level {
     }
 }
 
-/// Usage history of a node or service. Uses at most 13 KB.
+/// Usage history of a node or service, with the finest level first. Uses at most 13 KB.
 #[derive(Clone, Debug, Default)]
 pub struct History([Level; LEVELS.len()]);
 
 impl History {
     /// Appends a sample.
     pub fn push(&mut self, sample: &UsageSample) {
+        // Each level passes the mean that it completes on to the next coarser level.
         let mut next = PackedSample::pack(sample);
         for (level, Resolution { factor, capacity }) in self.0.iter_mut().zip(LEVELS) {
             let Some(mean) = level.add(next, factor, capacity) else { return };
