@@ -13,7 +13,7 @@ use crate::operator;
 /// The stack name under which the cluster-wide keys are stored.
 const CLUSTER_WIDE: &str = "";
 
-/// Maximum number of keys of the cluster or of one stack.
+/// Maximum number of keys in one *scope*: the cluster-wide keys, or the keys of one stack.
 const MAX_KEYS_PER_SCOPE: usize = 16;
 /// Maximum number of keys in total. They are part of the cluster object.
 const MAX_KEYS: usize = 2000;
@@ -36,7 +36,7 @@ pub async fn ensure(
             .write_idempotent(|tx| {
                 let mut cluster = stored_cluster(tx.view())?.clone();
                 let keys = &mut cluster.keys.get_or_insert_default().age_keys;
-                edit(keys, &request, new_key.clone())?;
+                apply_request(keys, &request, new_key.clone())?;
                 Ok(tx.update(cluster)?)
             })
             .await?;
@@ -74,14 +74,14 @@ async fn generate(context: &ControlContext, stack: &str) -> Result<AgeKey, ApiEr
 }
 
 /// Applies the request to the stored `keys` of all stacks.
-fn edit(
+fn apply_request(
     keys: &mut Vec<AgeKey>,
     request: &EnsureAgeKeyRequest,
     new_key: Option<AgeKey>,
 ) -> Result<(), ApiError> {
     let in_scope = |key: &AgeKey| key.stack == request.stack;
-    // Two requests can both find that there is no key yet, and both generate one. The key of the
-    // second request is then discarded.
+    // Two concurrent requests can both find that there is no key yet, and both generate one. The
+    // one that commits later finds a stored key here, and discards the key that it generated.
     if request.rotate || !keys.iter().any(in_scope) {
         keys.extend(new_key);
     }

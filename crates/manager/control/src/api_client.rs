@@ -14,7 +14,8 @@ use crate::context::{ControlContext, stored_cluster};
 
 /// Maximum number of clients. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;
-/// Maximum number of stacks per operator. Larger teams can use an unscoped operator.
+/// Maximum number of stacks per operator. An operator that needs more can be created without a list
+/// of stacks.
 const MAX_STACKS: usize = 32;
 /// Maximum number of image patterns per operator.
 const MAX_IMAGE_PATTERNS: usize = 32;

@@ -86,6 +86,7 @@ impl AttachmentService {
             let result = tokio::task::spawn_blocking(move || NetworkConnector::new(&view)).await;
             *connector = Some(result.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
         }
+        // The connector was initialized above, so the error cannot occur.
         let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
 
         self.store
@@ -165,6 +166,7 @@ fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64
 
     match unchanged {
         Some(stored) => stored.claimed_at,
+        // A new claim dates from the commit that is being prepared.
         None => view.version() + 1,
     }
 }
@@ -185,6 +187,8 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
 
+    // An alias with a dot, such as `example.com`, could shadow an external domain. Only managers
+    // are trusted to register one.
     if node.role() != NodeRole::Worker {
         return Ok(());
     }
@@ -212,7 +216,8 @@ fn validate_attachment(
 ) -> Result<ContainerAttachment, ApiError> {
     check_names(node, attachment)?;
 
-    // Existing attachments remain valid regardless of later changes to the network.
+    // An attachment that is already stored remains valid regardless of later changes to the
+    // network. If the request lists it twice, the repetition is rejected below.
     let container_id = &attachment.container_id;
     let is_stored = is_attached(&node.container_attachments, container_id, attachment.network_id());
     let is_duplicate = is_attached(valid, container_id, attachment.network_id());

@@ -49,6 +49,7 @@ impl audit_server::Audit for AuditService {
             )));
         }
 
+        // A manager is trusted to name the node and user of its events, and a worker is not.
         if is_manager {
             for event in report.events {
                 self.recorder.record(fill_defaults(node, event));
@@ -100,6 +101,7 @@ fn attribute_to_worker(
 
 /// Overwrites the fields of an event that a compromised worker could forge.
 fn attribute_event(worker: &Node, mut event: AuditEvent, now: UnixTime) -> AuditEvent {
+    // `fill_defaults` sets the cleared fields to the name of the worker and its root user.
     event.node.clear();
     // A user such as `root@node2` would impersonate the root user of another node. The names of API
     // clients never contain `@`, so they are kept.
@@ -124,6 +126,8 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
 
         let count_before = events.len();
         events.extend(batch.events.iter().filter(|event| matches(request, event)).cloned());
+        // The content of dropped events is unknown, so they cannot be filtered. A batch's losses
+        // are reported if at least one of its remaining events matches.
         let has_matching_event = events.len() > count_before;
         if has_matching_event {
             dropped += batch.dropped;

@@ -21,8 +21,9 @@ mod rpc;
 /// Name of the singleton cluster object.
 pub const CLUSTER_NAME: &str = "default";
 
-/// Allowed node certificate validity. Shorter values cause excessive renewals. The maximum is half
-/// the root CA's lifetime, because a certificate must not outlive its root CA.
+/// Allowed node certificate validity: one hour to ten years. Shorter values cause excessive
+/// renewals. The maximum is half the root CA's lifetime, because a certificate must not outlive its
+/// root CA.
 const CERT_EXPIRY_RANGE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -64,8 +65,8 @@ pub async fn update(
             }
 
             rotate_join_tokens(&mut cluster, &request)?;
-            // This must follow the new spec, because turning autolock on or off changes the unlock
-            // key.
+            // The keys are rotated after the spec is replaced, because turning autolock on or off
+            // changes the unlock key.
             keys::rotate(&mut cluster, &request)?;
             if request.rotate_tunnel_secret {
                 let now = context.clock.system_time();

@@ -44,6 +44,7 @@ pub async fn get(
     Ok(GetConfigResponse { config: Some(config) })
 }
 
+/// Replaces the labels of a config. Its data is changed with [`update_data`].
 pub async fn update(
     context: &ControlContext,
     request: UpdateConfigRequest,
@@ -54,6 +55,7 @@ pub async fn update(
     Ok(UpdateConfigResponse { config: Some(config) })
 }
 
+/// Stores new data under the name of a config, and updates the services that use it.
 pub async fn update_data(
     context: &ControlContext,
     request: UpdateConfigDataRequest,

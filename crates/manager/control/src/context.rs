@@ -27,7 +27,8 @@ pub struct ControlContext {
     pub store: Store,
     pub managers: Managers,
     pub clock: Clock,
-    /// The calling API client, if any.
+    /// The calling API client. `None` for callers with the rights of an admin that are not API
+    /// clients, such as the local root user.
     pub client: Option<ApiClient>,
     /// Name of the caller in the audit log. Empty if the request is not audited.
     pub user: String,

@@ -55,8 +55,8 @@ impl diagnostics_server::Diagnostics for DiagnosticsService {
     }
 }
 
-/// Returns a network ID and node pair for each node attached to the named networks, or to any
-/// network if `names` is empty.
+/// Returns the probes to run: each of the networks `names`, by ID, with each node that is attached
+/// to it. If `names` is empty, all networks are probed.
 fn probe_targets(view: &View, names: &[String]) -> Result<Vec<(String, Node)>, ApiError> {
     let mut networks: Vec<&Network> = Vec::new();
     for name in names {

@@ -71,10 +71,10 @@ fn node_fit(view: &View, fit: swarm_scheduler::NodeFit) -> NodeFit {
 
 /// Returns the current task of each slot, followed by the pending replacements of those tasks.
 fn explained_tasks(view: &View, service_id: &Id<Service>) -> Vec<Task> {
-    let current = current_tasks(view, service_id);
+    let current = latest_tasks(view, service_id);
     let replacements = view.tasks_by_service(service_id).filter(|task| {
         let is_waiting = task.should_run() && task.state() == TaskState::Pending;
-        is_waiting && current.get(&task.slot_name()).is_some_and(|current| current.id != task.id)
+        is_waiting && current.get(&task.slot_name()).is_some_and(|latest| latest.id != task.id)
     });
     current.values().copied().chain(replacements).cloned().collect()
 }
@@ -117,6 +117,7 @@ pub async fn simulate(
         return Ok(SimulateChangeResponse { stack, warnings, ..Default::default() });
     }
 
+    // Without a quorum, nothing is rescheduled, so there is nothing to simulate.
     if let Affected::Node(id) = &affected
         && !has_quorum_without(&before, id)
     {
@@ -139,7 +140,7 @@ pub async fn simulate(
         let _permit = permit;
         futures::executor::block_on(swarm_orchestrator::simulate(&store, now, &cancel))
     });
-    let converged = simulation
+    let has_converged = simulation
         .await
         .map_err(|error| ApiError::Internal(format!("simulation failed: {error}")))?
         .map_err(|error| ApiError::Internal(error.to_string()))?;
@@ -151,7 +152,7 @@ pub async fn simulate(
             response.slots.extend(no_tasks_slot(&before, &after, id, now));
         }
     }
-    response.incomplete = !converged;
+    response.incomplete = !has_converged;
     Ok(SimulateChangeResponse { stack, warnings, ..response })
 }
 
@@ -311,16 +312,17 @@ fn diff_slot(
     Some(slot)
 }
 
-/// Returns the live task of each slot, keyed by slot name. Prefers the running task during an
-/// update.
+/// Returns the live task of each slot, keyed by slot name; see [`is_live`]. If a slot has two
+/// during an update, the running one is selected.
 fn live_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
-    let mut tasks = current_tasks(view, service_id);
+    let mut tasks = latest_tasks(view, service_id);
     tasks.retain(|_, task| is_live(task));
     tasks
 }
 
-/// Like [`live_tasks`], but falls back to the slot's last task that exited without being shut down.
-fn current_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
+/// Returns the task that represents each slot, keyed by slot name: its live task or, if it has
+/// none, the last one that exited without being shut down.
+fn latest_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String, &'v Task> {
     let mut tasks: Vec<&Task> = view
         .tasks_by_service(service_id)
         .filter(|task| {

@@ -15,8 +15,9 @@ use crate::operator::quota;
 use crate::status::task_counts;
 use swarm_orchestrator::volume::unavailable_reason;
 
-/// Maximum number of services that have individual metrics, which bounds the label cardinality.
-/// The first ones by name are selected. The same limit applies to volumes.
+/// Maximum number of services that have individual metrics, and also the maximum number of such
+/// volumes. It bounds the label cardinality. If there are more, those whose names sort first are
+/// exported.
 pub const MAX_SERVICES: usize = 2_000;
 
 /// Counts grouped by key.

@@ -336,19 +336,20 @@ pub fn configured_mtu(spec: &NetworkSpec) -> Option<u32> {
     spec.driver_opts.get("mtu").or_else(|| spec.driver_opts.get(DOCKER_MTU_OPTION))?.parse().ok()
 }
 
-/// Rejects an MTU that is too large for the host network (the underlay) of every node. The check is
-/// skipped if any node has not reported its MTU.
+/// Rejects an MTU that fits into the host network (the underlay) of no node. The check is skipped
+/// if a node reports an MTU of 0, which means that it is unknown.
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let Some(mtu) = configured_mtu(&spec) else { return Ok(()) };
 
     let mut max_underlay = 0;
     for node in view.all::<Node>() {
-        let underlay = node.description.as_ref().map_or(0, |description| description.data_path_mtu);
-        if underlay == 0 {
+        let underlay_mtu =
+            node.description.as_ref().map_or(0, |description| description.data_path_mtu);
+        if underlay_mtu == 0 {
             return Ok(());
         }
-        max_underlay = max_underlay.max(underlay);
+        max_underlay = max_underlay.max(underlay_mtu);
     }
 
     let (encapsulation, overhead) = spec.encapsulation();
@@ -364,6 +365,8 @@ fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     }
 }
 
+/// Checks a new network against the cluster: its name, the single ingress network, the MTUs of the
+/// nodes, and the subnets of the ingress network.
 fn check_conflicts(view: &View, new: &Network) -> Result<(), ApiError> {
     if view.by_name::<Network>(new.name()).is_some() {
         let message = format!("network with name {} already exists", new.name());

@@ -23,7 +23,7 @@ use swarm_rpc::prelude::*;
 use crate::context::ControlContext;
 use crate::filter;
 
-/// Time for which a removed node stays revoked after its certificate must have expired. Allows for
+/// A removed node stays revoked until its certificate has certainly expired, plus this margin for
 /// clock skew.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -119,8 +119,8 @@ fn check_promotable(node: &Node) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot
-/// remove the last two managers.
+/// Rejects demotion of the last manager. It counts desired roles, because actual roles change
+/// later: with two managers, demoting both in quick succession would otherwise succeed.
 fn check_not_last_manager(view: &View, id: &Id<Node>) -> Result<(), ApiError> {
     if view.all::<Node>().any(|node| node.id() != id && node.desired_role() == NodeRole::Manager) {
         Ok(())
@@ -190,7 +190,7 @@ fn check_not_manager(node: &Node, members: &[MemberState]) -> Result<(), ApiErro
     }
 
     // Removing a non-voter does not affect quorum.
-    let effect = match raft_state {
+    let quorum_note = match raft_state {
         Some(state) if state.is_voter => format!(" ({})", describe_removal(members, node.id())),
         _ => String::new(),
     };
@@ -199,11 +199,11 @@ fn check_not_manager(node: &Node, members: &[MemberState]) -> Result<(), ApiErro
     Err(ApiError::Conflict(match node.desired_role() {
         NodeRole::Worker => format!(
             "node {id} is being demoted and can be removed afterwards: try again in a \
-             moment{effect}"
+             moment{quorum_note}"
         ),
         NodeRole::Manager => format!(
             "node {id} is a cluster manager and is a member of the raft cluster. It must be \
-             demoted to worker before removal: 'swarmctl node demote {}'{effect}",
+             demoted to worker before removal: 'swarmctl node demote {}'{quorum_note}",
             node.hostname()
         ),
     }))
@@ -248,7 +248,7 @@ fn revoke_certificate(
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
     let configured_validity = cluster.spec.as_ref().and_then(|spec| spec.node_cert_expiry.as_ref());
     let validity = to_std_or(configured_validity, DEFAULT_CERT_VALIDITY);
-    let until = timestamp(now + validity + REVOCATION_MARGIN);
+    let revoked_until = timestamp(now + validity + REVOCATION_MARGIN);
 
     let now = UnixTime::from(now);
     cluster.removed_nodes.retain(|removed| {
@@ -257,7 +257,7 @@ fn revoke_certificate(
 
     cluster.removed_nodes.push(RemovedNode {
         node_id: node.id.clone(),
-        revoked_until: Some(until),
+        revoked_until: Some(revoked_until),
         hostname: node.hostname().to_owned(),
     });
     Ok(tx.update(cluster)?)

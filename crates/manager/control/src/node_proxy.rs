@@ -22,8 +22,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::task::find;
 
-/// Maximum wait for a read barrier. Without quorum, the local state is sufficient because the node
-/// rejects requests for containers that it does not have.
+/// Maximum wait for a read barrier, which does not complete without a quorum. The possibly stale
+/// local state is then used. That is safe, because a node rejects requests for containers that it
+/// does not have.
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of tasks listed in an error.
 const MAX_LISTED_TASKS: usize = 10;
@@ -61,10 +62,14 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
 
         // The first chunk names the target node.
         let mut inbound = request.into_inner();
-        let first = inbound.message().await?.unwrap_or_default();
+        let first_chunk = inbound.message().await?.unwrap_or_default();
         self.try_read_barrier().await;
-        let node =
-            self.store.view().resolve::<Node>(&first.node).cloned().map_err(ApiError::from)?;
+        let node = self
+            .store
+            .view()
+            .resolve::<Node>(&first_chunk.node)
+            .cloned()
+            .map_err(ApiError::from)?;
         let hostname = node.hostname().to_owned();
         if !node.is_ready() {
             return Err(ApiError::Conflict(format!("node {hostname} is down")).into());
@@ -78,15 +83,15 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             .map_err(|error| ApiError::Internal(error.to_string()))?;
 
         // Forward the client's data, without the name of the node.
-        let first = EngineChunk { data: first.data, ..EngineChunk::default() };
+        let first_chunk = EngineChunk { data: first_chunk.data, ..EngineChunk::default() };
         let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
-            // If the client's stream fails and this one ended, the node would see a regular end of
-            // input. This stream stalls instead, until the cancellation of the whole call reaches
-            // the node.
+            // The client's stream has failed. Ending the forwarded stream would look like a regular
+            // end of input to the node, so it stalls instead, until the cancellation of the whole
+            // call reaches the node.
             Err(_) => Either::Right(future::pending()),
         });
-        let mut outbound = Request::new(stream::iter([first]).chain(remaining));
+        let mut outbound = Request::new(stream::iter([first_chunk]).chain(remaining));
 
         // The node authorizes and charges the original caller instead of this manager.
         if let Some(client) = client {

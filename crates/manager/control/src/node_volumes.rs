@@ -39,7 +39,8 @@ use swarm_controller::clock::Clock;
 
 /// Maximum length of each list in a request.
 const MAX_ENTRIES: usize = 16_384;
-/// Limit of the writes that a node causes, not counting progress and changes that happen only once.
+/// Rate limit for the writes that one node causes. Progress reports, and changes that can happen
+/// only once, such as the creation of a volume, are exempt.
 const WRITE_RATE: Rate = Rate { burst: 60, interval: Duration::from_secs(5) };
 /// Maximum number of concurrent searches for references. Each occupies a thread of the blocking
 /// pool.
@@ -78,8 +79,9 @@ impl NodeVolumesService {
         // A report counts as one write, although it has many changes and its transaction may run
         // more than once. The limiter is therefore asked only the first time, and its answer is
         // reused.
-        let mut answer = None;
-        let mut is_within_rate_limit = || *answer.get_or_insert_with(|| self.try_acquire(node_id));
+        let mut is_permitted = None;
+        let mut is_within_rate_limit =
+            || *is_permitted.get_or_insert_with(|| self.try_acquire(node_id));
 
         let now = self.clock.now();
         let outcome = self
@@ -119,8 +121,8 @@ impl NodeVolumesService {
             ))),
         };
 
-        // The node deletes data after a successful response, so the absence of the volume must not
-        // be a stale read.
+        // A successful response makes the node delete the data. Without the barrier, a stale store
+        // could lack the volume, and the request would succeed although the volume is in use.
         self.managers.read_barrier().await?;
         self.store.transact(now, release).await
     }

@@ -43,8 +43,8 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
     dns_scope::check_conflicts(tx)
 }
 
-/// Denies access to an object that `client` may not change. Used where a response would reveal the
-/// object's data.
+/// Denies reading the data of an object, which only clients that may change the object may do. Used
+/// where a response would reveal the data, even if only through a comparison.
 pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
     match restricted_client(client) {
         Some(client) => check_access(client, object),
@@ -74,6 +74,7 @@ pub fn restricted_client(client: Option<&ApiClient>) -> Option<&ApiClient> {
     client.filter(|client| client.role() != ClientRole::Admin)
 }
 
+/// Denies access to system objects, and to objects outside of the stacks that `client` may change.
 fn check_access<T: Stored>(client: &ApiClient, object: &T) -> Result<(), ApiError> {
     let noun = T::NOUN;
     let name = object.name();

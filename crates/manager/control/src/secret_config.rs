@@ -134,7 +134,7 @@ pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(format!("{} name must be provided", T::NOUN)));
     };
     name::validate_secret_or_config(&annotations.name)
-        .map_err(|e| ApiError::Invalid(e.to_string()))?;
+        .map_err(|error| ApiError::Invalid(error.to_string()))?;
 
     if data.is_empty() || data.len() >= T::MAX_DATA_BYTES {
         return Err(ApiError::Invalid(format!(
@@ -179,7 +179,8 @@ pub async fn update<T: SecretOrConfig>(
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
 
-            // Docker's clients compare the whole message, so it cannot name the differing fields.
+            // Docker's clients match this exact error message, so unlike the error of `relabel`, it
+            // cannot name the fields that differ.
             let mut new = stored
                 .with_labels_from(&desired)
                 .map_err(|_| ApiError::Invalid("only updates to Labels are allowed".to_owned()))?;

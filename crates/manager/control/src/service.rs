@@ -61,7 +61,7 @@ pub async fn batch_update(
         updates.into_iter().map(ServiceUpdate::from_request).collect::<Result<_, _>>()?;
 
     let now = context.clock.now();
-    let previous = context.store.view();
+    let before_request = context.store.view();
     let written_ids = context
         .write_idempotent(|tx| {
             let before = tx.view().clone();
@@ -109,7 +109,7 @@ pub async fn batch_update(
         services.push(view.resolve::<Service>(reference)?.clone());
     }
 
-    let warnings = change_warnings(context, &previous, &view, &services);
+    let warnings = change_warnings(context, &before_request, &view, &services);
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }
@@ -345,7 +345,8 @@ impl ServiceUpdate {
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
 
-        // This can remove the stored credentials, so the new ones are set afterwards.
+        // Updating the records removes the stored credentials if an operator switches to another
+        // repository, so the new credentials are set afterwards.
         let is_rollback = self.spec.is_none();
         image_access::update_records(context, tx.view(), &mut changed, is_rollback)?;
         if new_auth.is_some() {
@@ -438,10 +439,10 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
 
     // Copying a service is expensive, and only a canary release needs its whole earlier state.
     let has_canary = spec.canary.is_some() || service.canary.is_some();
-    let before_release = if has_canary { Some(service.clone()) } else { None };
+    let old_service = if has_canary { Some(service.clone()) } else { None };
     let old_spec = service.spec.clone().unwrap_or_default();
 
-    if auto_update_range(&spec) != auto_update_range(&old_spec) {
+    if auto_update_semver_range(&spec) != auto_update_semver_range(&old_spec) {
         service.auto_update_status = None;
     }
 
@@ -453,7 +454,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
     }
     revision::replace_spec(&mut service, spec.clone(), now.into());
     service.update_status = None;
-    if let Some(before) = &before_release {
+    if let Some(before) = &old_service {
         canary::update_state(before, &mut service);
     }
 
@@ -463,11 +464,11 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
     Ok(service)
 }
 
-fn auto_update_range(spec: &ServiceSpec) -> Option<&str> {
+fn auto_update_semver_range(spec: &ServiceSpec) -> Option<&str> {
     spec.auto_update.as_ref().map(|policy| policy.semver.as_str())
 }
 
-fn force_update(spec: &ServiceSpec) -> u64 {
+fn force_update_counter(spec: &ServiceSpec) -> u64 {
     spec.task.as_ref().map_or(0, |task| task.force_update)
 }
 
@@ -480,7 +481,7 @@ fn start_job_run(service: &mut Service, now: UnixTime) {
 /// Reruns an updated job. A cron job waits for its next run unless the update is forced.
 fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: UnixTime) {
     let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
-    if !is_cron_job || force_update(before) != force_update(after) {
+    if !is_cron_job || force_update_counter(before) != force_update_counter(after) {
         start_job_run(service, now);
     }
     if after.schedule != before.schedule {
@@ -511,7 +512,7 @@ fn roll_back(
 
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
-    // Dependencies were met when this spec ran before.
+    // The tasks do not wait for dependencies, which were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
     service.canary = None;
     revision::roll_back_spec(&mut service, target, now.into());
@@ -524,9 +525,9 @@ fn roll_back(
         return Ok(service);
     }
 
-    let to =
+    let target_note =
         if revision_number > 0 { format!(" to version {revision_number}") } else { String::new() };
-    let message = format!("manually requested rollback{to}");
+    let message = format!("manually requested rollback{target_note}");
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted.into(),
         started_at: Some(now.into()),

@@ -70,8 +70,8 @@ async fn decrypt(
     let keys = age_key::private_keys(&context.view().await?, stack);
     let mut files = Vec::new();
     for RequestedSecret { spec, .. } in &secrets {
-        // Invalid UTF-8 is not rejected here. The helper then fails to parse the file or to verify
-        // its MAC, and its error names the line.
+        // Invalid UTF-8 is not rejected here. The helper process that decrypts the file then fails
+        // to parse it or to verify its MAC, and its error names the line.
         let text = String::from_utf8_lossy(&spec.data).into_owned();
         files.push(EncryptedFile { text, source: spec.sops.clone().unwrap_or_default() });
     }

@@ -33,11 +33,11 @@ pub(crate) fn service_status(view: &View, service: &Service) -> ServiceStatus {
 }
 
 /// Computes the statuses of the services that `changes` affect, by service ID. `view` must include
-/// the changes. If `scope` is set, a node change affects only the services with those IDs.
+/// the changes. If `watched_ids` is set, a node change affects only the services with those IDs.
 pub(crate) fn affected_statuses<'a>(
     view: &'a View,
     changes: impl Iterator<Item = &'a Change>,
-    scope: Option<&'a BTreeSet<String>>,
+    watched_ids: Option<&'a BTreeSet<String>>,
 ) -> BTreeMap<String, ServiceStatus> {
     let mut ids = BTreeSet::new();
     let mut has_node_change = false;
@@ -54,9 +54,9 @@ pub(crate) fn affected_statuses<'a>(
 
     // A node change also affects the desired count of global services that have no task on it.
     if has_node_change {
-        if let Some(scope) = scope {
-            ids.retain(|id| scope.contains(*id));
-            for id in scope {
+        if let Some(watched_ids) = watched_ids {
+            ids.retain(|id| watched_ids.contains(*id));
+            for id in watched_ids {
                 if view.get::<Service>(Id::new(id)).is_some_and(Service::is_global) {
                     ids.insert(id);
                 }
@@ -93,7 +93,7 @@ fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
         return Vec::new();
     }
 
-    // Grouping is expensive, and during a deployment most tasks start normally.
+    // Grouping the tasks by slot is expensive, and is unnecessary if all of them start normally.
     let may_have_error = view
         .tasks_by_service(service.id())
         .any(|task| task.consecutive_failures > 0 || !task.pending_reason().is_empty());
@@ -157,6 +157,8 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
             counts.desired = mode.max_concurrent;
             counts.total_completions = mode.total_completions;
         }
+        // `desired` still holds the number of unfinished tasks, which the loop over the tasks has
+        // counted.
         Mode::GlobalJob(_) => counts.total_completions = counts.desired + counts.completed,
         Mode::Global(_) => counts.desired = global_node_count(view, service),
     }

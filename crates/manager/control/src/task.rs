@@ -93,6 +93,7 @@ fn resolve_ids<T: Stored>(
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
     let service = view.get::<Service>(task.service_id());
-    // Docker clients would take the canary tasks for a completed update.
+    // Docker clients count the up-to-date tasks to see whether an update is complete. Canary tasks
+    // run the new spec but replace nothing, so they must not be counted.
     !task.canary && service.is_some_and(|service| service.is_current_task(task))
 }

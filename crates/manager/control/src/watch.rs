@@ -30,7 +30,8 @@ const SELECTOR_BYTES: usize = 256;
 /// Minimum interval between messages with service statuses. Bounds the cost of a service whose
 /// tasks change frequently.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval for a watch of specific services, whose client is waiting for them.
+/// Replaces [`STATUS_INTERVAL`] for a watch that is limited to specific services. It is shorter,
+/// because such a client is waiting for these services to converge.
 const SCOPED_STATUS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Implementation of the watch gRPC service.
@@ -94,6 +95,7 @@ fn watch(
 ) -> impl Stream<Item = Result<WatchMessage, Status>> + Send + use<> {
     let mut resync = false;
     let subscription = match request.resume_from {
+        // 0 means that the client does not resume an earlier watch.
         0 => store.subscribe(),
         version => store.subscribe_after(version).unwrap_or_else(|Lagged| {
             resync = true;

@@ -61,8 +61,9 @@ impl ControlContext {
         request_id: Option<&str>,
         mut callback: impl FnMut(&mut Transaction) -> Result<R, ApiError> + Send,
     ) -> Result<R, ApiError> {
-        // The admission runs the transaction, because it may have to verify images and run it
-        // again.
+        // The transaction goes through the image admission instead of directly to the store. If an
+        // image turns out to need verification, the admission aborts the transaction, verifies the
+        // image and runs `body` again. `output` keeps the result of the last run.
         let mut output = None;
         let mut body = |tx: &mut Transaction| -> Result<(), ApiError> {
             output = Some(callback(tx)?);

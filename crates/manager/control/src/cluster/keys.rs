@@ -40,7 +40,8 @@ pub async fn get_recovery_key(
     Ok(GetRecoveryKeyResponse { recovery_key: key.to_string() })
 }
 
-/// Generates or clears keys as required by the updated spec and the request.
+/// Generates or clears keys as required by the request and by the spec of `cluster`, which must
+/// already be updated. Turning autolock on creates an unlock key, and turning it off clears it.
 pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
     let autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
     if request.rotate_unlock_key && !autolock {
@@ -53,7 +54,8 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         keys.unlock_key.clear();
     } else if keys.unlock_key.is_empty() || request.rotate_unlock_key {
         keys.unlock_key = UnlockKey::generate().map_err(internal_error)?.bytes().to_vec();
-        // A leaked unlock key may also have exposed the data keys.
+        // An unlock key is typically rotated because it has leaked, which may also have exposed the
+        // data keys that it protects.
         rotate_data_keys = true;
     }
 

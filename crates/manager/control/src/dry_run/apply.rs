@@ -80,9 +80,9 @@ async fn apply_batch(
     for change in changes {
         match change {
             Change::CreateService(request) => batch.creations.push(request),
-            // The version check is skipped. It accepts an outdated version if only the status has
-            // changed since, but it needs the store's history to find that out, and the copy has
-            // none.
+            // The version check is skipped. On the real store, an outdated version is accepted if
+            // the spec has not changed since. Finding that out requires the history of commits,
+            // which the simulated store lacks.
             Change::UpdateService(request) => {
                 batch.updates.push(UpdateServiceRequest { version: None, ..request });
             }

@@ -41,9 +41,10 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
         } else if let Some(volume) = new_volume
             && is_new_copy(volume, old_volume)
         {
-            // The volume was adopted on another node, or is the result of a restore.
+            // The volume had no node before, but a move or restore has created its copy. For
+            // example, an unmanaged volume was adopted on another node and then moved here.
             notes.push(format!("copies existing data into volume {name} on {}", volume.hostname));
-        } else if !has_data(before, service, old, new, name) {
+        } else if !node_has_volume(before, service, old, new, name) {
             notes.push(format!("starts with a new, empty volume {name}"));
         }
     }
@@ -62,7 +63,13 @@ fn is_new_copy(volume: &Volume, before: Option<&Volume>) -> bool {
 }
 
 /// Returns whether the node of `new` already has a volume `name`.
-fn has_data(before: &View, service: &Service, old: Option<&Task>, new: &Task, name: &str) -> bool {
+fn node_has_volume(
+    before: &View,
+    service: &Service,
+    old: Option<&Task>,
+    new: &Task,
+    name: &str,
+) -> bool {
     let node = before.node_of(new);
     if node.is_some_and(|node| node.volumes.iter().any(|local| local.name == name)) {
         return true;

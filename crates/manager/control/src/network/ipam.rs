@@ -132,18 +132,21 @@ fn check_ingress_size(subnets: &[Ipv4Net]) -> Result<(), SubnetError> {
         return Err(SubnetError::IngressSubnetTooLarge(*subnet));
     }
 
-    let addresses: u64 = subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len())).sum();
-    if subnets.len() > 1 && addresses > MAX_INGRESS_ADDRESSES {
+    // A single /16 subnet is allowed although it has 65,536 addresses, so the total is limited only
+    // if there are several subnets.
+    let address_count: u64 = subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len())).sum();
+    if subnets.len() > 1 && address_count > MAX_INGRESS_ADDRESSES {
         return Err(SubnetError::TooManyIngressAddresses);
     }
     Ok(())
 }
 
-/// Validates one IPv4 subnet. `first` is the network's first subnet, or `None` if that is `subnet`.
+/// Validates one IPv4 subnet. `first_subnet` is the subnet that the spec lists first, which is the
+/// only one that may have a gateway. It is `None` when that subnet itself is validated.
 fn check_ipv4(
     config: &IpamConfig,
     subnet: Ipv4Net,
-    first: Option<&Ipv4Net>,
+    first_subnet: Option<&Ipv4Net>,
 ) -> Result<(), SubnetError> {
     if subnet.prefix_len() > MAX_PREFIX_LEN {
         return Err(SubnetError::Ipv4TooSmall(subnet));
@@ -153,10 +156,13 @@ fn check_ipv4(
     }
 
     check_address("gateway", &config.gateway, subnet.into())?;
-    if let Some(&first) = first
+    if let Some(&first_subnet) = first_subnet
         && !config.gateway.is_empty()
     {
-        return Err(SubnetError::SecondGateway { gateway: config.gateway.clone(), first });
+        return Err(SubnetError::SecondGateway {
+            gateway: config.gateway.clone(),
+            first: first_subnet,
+        });
     }
 
     let range = &config.ip_range;
@@ -205,6 +211,8 @@ pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<
     check_expansion(network, new_spec).map_err(|error| error.for_network(network.name()))
 }
 
+/// Checks that the subnets of `new_spec` contain the allocated ones, and that the gateways and the
+/// IPv6 subnet stay the same.
 fn check_expansion(network: &Network, new_spec: &NetworkSpec) -> Result<(), SubnetError> {
     let updated = Network { spec: Some(new_spec.clone()), ..Network::default() };
     let requested = updated.configured_subnets();
@@ -275,8 +283,7 @@ pub fn find_overlap<'a>(
 
 /// Rejects overlaps with the ingress network, to which any service may later attach.
 pub fn check_ingress_overlap(view: &View, network: &Network) -> Result<(), ApiError> {
-    // The ingress network is compared with all others, and any other network only with the ingress
-    // one.
+    // Only pairs that include the ingress network are compared.
     let candidates =
         view.all::<Network>().filter(|other| other.is_ingress() || network.is_ingress());
     match find_overlap(network, candidates) {

@@ -16,9 +16,10 @@ const MAX_LINK_NAME_LEN: usize = 15;
 
 /// Rejects options that the driver does not support.
 pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiError> {
-    let kind = driver.name();
+    let driver_name = driver.name();
     if spec.ingress {
-        let message = format!("network {name}: the ingress network must be overlay, not {kind}");
+        let message =
+            format!("network {name}: the ingress network must be overlay, not {driver_name}");
         return Err(ApiError::Invalid(message));
     }
 
@@ -37,7 +38,7 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
             }
             _ => {
                 let message =
-                    format!("driver option {key}={value} is not supported by driver {kind}");
+                    format!("driver option {key}={value} is not supported by driver {driver_name}");
                 return Err(ApiError::Invalid(format!("network {name}: {message}")));
             }
         }
@@ -70,8 +71,9 @@ fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range
-/// because free addresses on the host network cannot be detected.
+/// Validates the number of IPv4 subnets of a macvlan or ipvlan spec. If the spec names a parent
+/// interface, the user must specify the subnet, because free addresses on the host network cannot
+/// be detected.
 fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
     // In the routed ipvlan modes (l3 and l3s), a network has no gateway and can have several
     // subnets.

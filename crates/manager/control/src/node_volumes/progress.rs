@@ -27,7 +27,7 @@ pub(super) fn accept(
 ) -> Option<VolumeProgress> {
     let operation = volume.operation.as_ref().filter(|op| op.id == report.operation_id)?;
     let reported = report.progress.as_ref()?;
-    let stage = reported.stage();
+    let reported_stage = reported.stage();
     let stored_stage = operation.stage();
     let is_unfinished = stored_stage < VolumeStage::Finished;
 
@@ -36,9 +36,9 @@ pub(super) fn accept(
     if operation.node_id() != node_id {
         let is_source =
             operation.kind() == VolumeOperationKind::Move && volume.node_id() == Some(node_id);
-        if is_source && stage == VolumeStage::Failed && is_unfinished {
+        if is_source && reported_stage == VolumeStage::Failed && is_unfinished {
             return Some(VolumeProgress {
-                stage: stage.into(),
+                stage: reported_stage.into(),
                 error: sanitize_error(&reported.error),
                 ..operation.progress.clone().unwrap_or_default()
             });
@@ -48,17 +48,18 @@ pub(super) fn accept(
 
     // A move or restore cannot finish before the managers have entered the final phase, because
     // tasks may still write to the volume until then.
-    let is_premature = stage == VolumeStage::Finished
+    let is_premature = reported_stage == VolumeStage::Finished
         && operation.kind().creates_generation()
         && operation.phase() != VolumePhase::Finalizing;
-    let enters_new_stage = stage > stored_stage && !is_premature;
+    let enters_new_stage = reported_stage > stored_stage && !is_premature;
     let updates_current_stage =
-        stage == stored_stage && is_unfinished && is_update_due(volume, now);
+        reported_stage == stored_stage && is_unfinished && is_update_due(volume, now);
 
     if enters_new_stage || updates_current_stage { Some(sanitize(reported, now)) } else { None }
 }
 
-/// Returns whether the last write is `PROGRESS_INTERVAL` old, or lies in the future.
+/// Returns whether the last write to the volume is at least `PROGRESS_INTERVAL` old. A write that
+/// lies in the future, because the clock was set back, does not delay the update either.
 fn is_update_due(volume: &Volume, now: UnixTime) -> bool {
     let updated_at = volume
         .meta()

@@ -109,6 +109,7 @@ impl Writer<'_> {
                     !is_deleted
                 });
             }
+            // A new volume has not been created on the node yet, so its absence is no loss.
             Ok(CopyState::Missing) if is_current && volume.condition() != VolumeCondition::New => {
                 volume.set_condition(VolumeCondition::Missing);
             }
@@ -127,14 +128,15 @@ impl Writer<'_> {
             None => stored_size,
         };
 
-        // A volume is new only once. The other changes can be repeated, so they are rate-limited.
-        let is_allowed = match volume.condition() {
+        // A volume leaves the condition `New` only once. A node could change the size, or alternate
+        // between `Missing` and `Present`, indefinitely, so those changes are rate-limited.
+        let should_record = match volume.condition() {
             VolumeCondition::New => true,
             VolumeCondition::Present => size != stored_size && self.passes_rate_limit(),
             VolumeCondition::Missing => self.passes_rate_limit(),
         };
 
-        if is_allowed {
+        if should_record {
             volume.set_condition(VolumeCondition::Present);
             volume.size_bytes = size;
         }

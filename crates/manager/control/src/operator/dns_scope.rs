@@ -35,7 +35,8 @@ pub fn update_scope(client: Option<&ApiClient>, before: Option<&Service>, after:
         // An operator keeps the existing grants, but cannot add any.
         before.map(granted_names).unwrap_or_default()
     } else {
-        // An admin's change does not give a service a scope.
+        // An admin's change does not give a service a scope. If the service already has one, the
+        // names that the admin adds are granted.
         let Some(before) = before else { return };
         if before.dns_scope.is_none() {
             return;
@@ -112,7 +113,7 @@ fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope
     // Creating a stack checks for this conflict with service names but not with aliases, so an
     // alias counts as owned only if it has no further `_` or `.` after the prefix.
     for (_, name) in &names {
-        if stack::strip_prefix(name, stack).is_some_and(|rest| !rest.contains(['_', '.'])) {
+        if stack::strip_prefix(name, stack).is_some_and(|suffix| !suffix.contains(['_', '.'])) {
             owned.insert(name.clone());
         }
     }
@@ -201,7 +202,8 @@ fn newly_exported_names(tx: &Transaction) -> BTreeMap<String, Vec<&Service>> {
     added
 }
 
-/// Returns whether two services that both export `name` may not do so.
+/// Given two services that both export `name`, returns whether they are in different stacks and one
+/// of them owns the name.
 fn is_conflict(service: &Service, other: &Service, name: &str) -> bool {
     stack_name(service) != stack_name(other)
         && owned_names(service).chain(owned_names(other)).any(|owned| owned == name)

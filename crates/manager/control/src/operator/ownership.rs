@@ -87,7 +87,9 @@ impl<'a> StackMember<'a> {
 }
 
 /// The stacks that have objects, an operator or a quota.
-pub struct Stacks<'a>(BTreeSet<&'a str>);
+pub struct Stacks<'a> {
+    names: BTreeSet<&'a str>,
+}
 
 impl<'a> Stacks<'a> {
     pub fn from_view(view: &'a View) -> Self {
@@ -103,12 +105,12 @@ impl<'a> Stacks<'a> {
 
         // Objects outside of stacks have the empty stack name.
         stacks.remove("");
-        Self(stacks)
+        Self { names: stacks }
     }
 
     /// Returns the names of all stacks.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
-        self.0.iter().copied()
+        self.names.iter().copied()
     }
 
     /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns
@@ -178,8 +180,8 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
         return Ok(());
     }
 
-    // A stack can be new only if it is operated or has received an object, and was not operated
-    // before.
+    // The candidates for new stacks are the operated ones and those that have received an object. A
+    // stack that was operated before the transaction is not new.
     let operated_before = operated_stacks_before(tx);
     let stacks_by_added_id: BTreeMap<&str, &str> = added_to_stack::<Service>(tx)
         .chain(added_to_stack::<Network>(tx))
@@ -195,8 +197,8 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
             continue;
         }
 
-        // It is new if it has just become operated, or if this transaction has added all of its
-        // members.
+        // A candidate is new if it has just become operated, or if this transaction has added all
+        // of its members.
         let mut members = StackMember::all(view).filter(|member| member.stack == stack);
         let is_new = operated.contains(stack)
             || members.all(|member| stacks_by_added_id.contains_key(member.id));
@@ -214,14 +216,14 @@ fn check_takes_no_names(
     stack: &str,
     operated: &BTreeSet<&str>,
 ) -> Result<(), ApiError> {
-    for StackMember { noun, name, stack: other, .. } in StackMember::all(view) {
-        let involves_operator = operated.contains(stack) || operated.contains(other);
-        let is_enclosing = stack::strip_prefix(stack, other).is_some();
+    for StackMember { noun, name, stack: owner, .. } in StackMember::all(view) {
+        let involves_operator = operated.contains(stack) || operated.contains(owner);
+        let is_enclosing = stack::strip_prefix(stack, owner).is_some();
 
         if involves_operator && is_enclosing && may_have_prefix(name, stack) {
             return Err(ApiError::Conflict(format!(
-                "stack {stack} would own the name of {noun} {name} in stack {other}: choose a \
-                 stack name that does not start with {other}_"
+                "stack {stack} would own the name of {noun} {name} in stack {owner}: choose a \
+                 stack name that does not start with {owner}_"
             )));
         }
     }

@@ -21,8 +21,8 @@ use super::usage::{QuotaUsage, Usage, is_lingering, task_usage};
 const SHARED_KEY: &str = "";
 
 /// Maximum address space of the subnets that operators choose within one quota, in blocks of 256
-/// addresses. Automatic allocation avoids these subnets, so they could otherwise use up the address
-/// pool of all stacks.
+/// addresses. 2048 blocks are as large as a /13 subnet. Automatic allocation avoids these subnets,
+/// so they could otherwise use up the address pool of all stacks.
 const MAX_SUBNET_BLOCKS: u64 = 2048;
 /// Prefix length of a block of 256 addresses.
 const BLOCK_PREFIX_LEN: u8 = 24;
@@ -57,9 +57,9 @@ impl<'a> Quotas<'a> {
     /// Returns the limits that an admin has configured for this stack or as the default.
     fn configured_limits(&self, key: &str) -> StackQuota {
         let Some(cluster) = self.view.cluster() else { return StackQuota::default() };
-        let own = cluster.stack_quotas.get(key).copied().unwrap_or_default();
+        let of_stack = cluster.stack_quotas.get(key).copied().unwrap_or_default();
         let defaults = cluster.stack_quotas.get(SHARED_KEY).copied().unwrap_or_default();
-        own.or(&defaults)
+        of_stack.or(&defaults)
     }
 
     fn limit(&self, key: &str, resource: Resource) -> u64 {
@@ -121,8 +121,8 @@ pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     quotas.add_changes::<Config>(tx, &mut written);
     quotas.add_changes::<StackManifest>(tx, &mut written);
 
-    // An update can raise the usage without changing any limit: its new tasks start while the old
-    // ones are still using a long stop grace period.
+    // An update can raise the usage even if the new spec needs no more than the old one: its new
+    // tasks start while the old ones linger in a long stop grace period.
     let replaces_tasks = tx.changes::<Service>().any(|change| match change {
         (Some(before), Some(after)) => before.spec_version != after.spec_version,
         _ => false,

@@ -1,6 +1,8 @@
-//! Limits what the routes of an operator's stack cost every proxy. The cost also grows without a
-//! write to the service of a route: through a secret, through middleware in the labels of another
-//! service, and through an automatic rollback.
+//! Limits the load that the routes of an operator's stack put on every proxy.
+//!
+//! The cost of a route can grow although its service is not written: a secret that it uses grows,
+//! the labels of another service define more middleware for it, or an automatic rollback restores
+//! earlier routes. All of these are taken into account.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,12 +81,12 @@ fn previous_cost(tx: &Transaction, stack: &str) -> Cost {
 
     // Undo the transaction: take the services that it did not write, and the old versions of the
     // others.
-    let written: BTreeSet<&Id<Service>> =
+    let written_ids: BTreeSet<&Id<Service>> =
         tx.changes::<Service>().filter_map(|(_, after)| after.map(Service::id)).collect();
     let unchanged =
-        members::<Service>(view, stack).filter(|service| !written.contains(service.id()));
-    let replaced = tx.changes::<Service>().filter_map(|(before, _)| before);
-    let services = unchanged.chain(replaced.filter(|service| stack_name(*service) == stack));
+        members::<Service>(view, stack).filter(|service| !written_ids.contains(service.id()));
+    let old_versions = tx.changes::<Service>().filter_map(|(before, _)| before);
+    let services = unchanged.chain(old_versions.filter(|service| stack_name(*service) == stack));
 
     // A secret that the transaction created had no data. Every other written secret had its old
     // size.
@@ -125,8 +127,8 @@ fn stack_cost<'a>(
     total
 }
 
-/// Supposes that every one of `services` that can still roll back automatically does so. Returns
-/// the new state of the services that this would change, by ID.
+/// Simulates an automatic rollback of each of `services` that can still have one. Returns the new
+/// state of the services that this would change, by ID.
 fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Service> {
     let mut restored: Vec<Service> = Vec::new();
     for &service in services {
@@ -146,6 +148,8 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
         }
         let all: Vec<&Service> = by_id.into_values().collect();
 
+        // Each pair is the state before and after a change. The restored services are passed as new
+        // ones.
         let changes: Vec<ServiceChange<'_>> =
             restored.iter().map(|service| (None, Some(service))).collect();
         let translated = swarm_route_state::update_label_routes(&all, &settings, Some(&changes));

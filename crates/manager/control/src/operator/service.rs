@@ -22,6 +22,7 @@ impl OperatorAuthorizer<'_> {
         let Some(spec) = &after.spec else { return Ok(()) };
         let old_spec = before.and_then(|before| before.spec.as_ref());
         if let (Some(before), Some(old_spec)) = (before, old_spec) {
+            // Scaling and restarting are always allowed, even if the service has host access.
             if only_scales_or_restarts(old_spec, spec)
                 && before.registry_auth == after.registry_auth
             {
@@ -29,7 +30,7 @@ impl OperatorAuthorizer<'_> {
             }
 
             if !self.client.has_grant(GrantKind::HostAccess)
-                && let Some(access) = self.host_access(before)
+                && let Some(access) = self.describe_host_access(before)
             {
                 let name = before.name();
                 let reason = format!(
@@ -46,8 +47,8 @@ impl OperatorAuthorizer<'_> {
         // If the tasks and the stack stay the same, the networks, secrets, configs and volumes that
         // the service refers to were approved earlier, possibly by an admin.
         let changes_stack = before.map(stack_name) != Some(stack_name(after));
-        let is_redefined = changes_tasks(old_spec, spec) || changes_stack;
-        if is_redefined {
+        let changes_tasks_or_stack = changes_tasks(old_spec, spec) || changes_stack;
+        if changes_tasks_or_stack {
             self.check_references(spec)?;
         }
 
@@ -56,7 +57,7 @@ impl OperatorAuthorizer<'_> {
         for mount in named_volumes(after) {
             let (_, is_template) = literal_prefix(&mount.source);
             let name_may_change = is_template && labels_changed;
-            if !is_redefined && !name_may_change {
+            if !changes_tasks_or_stack && !name_may_change {
                 continue;
             }
 
@@ -71,7 +72,7 @@ impl OperatorAuthorizer<'_> {
     /// Describes the host access of a service or of any of its remaining tasks. Tasks of an earlier
     /// spec count too, because during an update they are restarted with the service's current
     /// labels.
-    fn host_access(&self, service: &Service) -> Option<String> {
+    fn describe_host_access(&self, service: &Service) -> Option<String> {
         let mut tasks: Vec<&Task> = self
             .view
             .tasks_by_service(service.id())
@@ -83,17 +84,18 @@ impl OperatorAuthorizer<'_> {
         service.task_spec().into_iter().chain(task_specs).find_map(grant::first_host_access)
     }
 
-    /// Denies any grant that an admin has not already approved for the service.
+    /// Denies a setting that requires a grant, unless the operator has that grant or the service
+    /// already had the setting.
     fn check_grants(
         &self,
         before: Option<&ServiceSpec>,
         after: &ServiceSpec,
     ) -> Result<(), ApiError> {
-        let granted = before.map(grant::service_grants).unwrap_or_default();
+        let already_granted = before.map(grant::service_grants).unwrap_or_default();
 
         for needed in grant::service_grants(after) {
             let is_approved = self.client.has_grant(needed.kind())
-                || granted.iter().any(|grant| grant.covers(&needed));
+                || already_granted.iter().any(|grant| grant.covers(&needed));
             if !is_approved {
                 let reason = format!("service {} requests {needed}", after.name());
                 return Err(missing_grant(self.client, needed.kind(), &reason));

@@ -11,18 +11,18 @@ use super::restricted_client;
 /// an operator may apply to a service with host access; all other fields must be equal.
 pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     // Copy the fields that may change into the old spec, and compare the rest.
-    let mut allowed = before.clone();
+    let mut permitted_spec = before.clone();
     if let (Some(Mode::Replicated(_)), Some(Mode::Replicated(_))) = (before.mode, after.mode) {
-        allowed.mode = after.mode;
-        allowed.autoscale = after.autoscale;
+        permitted_spec.mode = after.mode;
+        permitted_spec.autoscale = after.autoscale;
     }
-    if let (Some(task), Some(requested)) = (&mut allowed.task, &after.task) {
+    if let (Some(task), Some(requested)) = (&mut permitted_spec.task, &after.task) {
         task.force_update = requested.force_update;
     }
     // This flag only affects where the Docker API reports the networks.
-    allowed.legacy_networks = after.legacy_networks;
+    permitted_spec.legacy_networks = after.legacy_networks;
 
-    allowed == *after
+    permitted_spec == *after
 }
 
 /// Returns whether the task template is new or differs in any field other than `force_update`.

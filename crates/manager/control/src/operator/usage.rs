@@ -11,7 +11,7 @@ use swarm_raft_store::View;
 
 /// Tasks with a longer stop grace period are charged to the quota until they exit.
 const MAX_UNCHARGED_STOP_GRACE: Duration = Duration::from_secs(60);
-/// An index beyond the steps of any canary release, which stands for its last step.
+/// A step index that is larger than that of any step. `step_tasks` treats it as the last step.
 const LAST_CANARY_STEP: u32 = u32::MAX;
 
 /// Amounts of the quota's resources. Sums saturate.
@@ -55,6 +55,7 @@ impl Usage {
         self.combine(other, u64::max)
     }
 
+    /// Returns the usage of one object with this spec, which runs no tasks.
     fn from_spec(spec: Option<&impl Message>) -> Self {
         let size_bytes = spec.map(|spec| spec.encoded_len() as u64);
         let amounts = StackQuota { objects: Some(1), size_bytes, ..StackQuota::default() };
@@ -181,8 +182,9 @@ pub fn may_roll_back(view: &View, service: &Service) -> bool {
         || view.outdated_tasks(service).any(Task::should_run)
 }
 
+/// Returns the usage of a service with this spec at its largest number of tasks.
 fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
-    let nodes = view.count::<Node>().max(1) as u64;
+    let node_count = view.count::<Node>().max(1) as u64;
     // `tasks` counts all tasks in the store, and `running` those that use CPU and memory at the
     // same time. They differ for a job, whose completed tasks remain in the store.
     let (tasks, running) = match spec.mode() {
@@ -200,13 +202,14 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
         Mode::ReplicatedJob(job) => {
             (job.total_completions, job.max_concurrent.min(job.total_completions))
         }
-        Mode::Global(_) | Mode::GlobalJob(_) => (nodes, nodes),
+        Mode::Global(_) | Mode::GlobalJob(_) => (node_count, node_count),
     };
 
     // The service stores the spec once, and so does each task of the current and retained runs.
     let retained_runs =
         spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history_limit));
-    let spec_copies = tasks.saturating_mul(retained_runs + 1).saturating_add(1);
+    let copies_in_tasks = tasks.saturating_mul(retained_runs + 1);
+    let spec_copies = copies_in_tasks.saturating_add(1);
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();

@@ -41,8 +41,8 @@ impl OperatorAuthorizer<'_> {
 
         self.check_volume_name(stack, name, MountKind::New)?;
 
-        // A service of another stack may mount this volume as `{{.Service.Name}}`. The check above
-        // misses that, because it ignores templates without a literal prefix.
+        // A service of another stack may mount this volume as `{{.Service.Name}}`.
+        // `check_volume_name` misses that, because it ignores templates without a literal prefix.
         for service in self.view.all::<Service>() {
             if claim::find_mount(service, name).is_none() {
                 continue;
@@ -54,8 +54,8 @@ impl OperatorAuthorizer<'_> {
         }
 
         // During an update, tasks of an earlier spec may still mount the volume, and that spec may
-        // have had host access. Passing a task as its own previous state checks only the access to
-        // it.
+        // have had host access. `check_task` is meant for changes of a task. Given the same task as
+        // both states, it checks only the task's stack and host access.
         if let Some(volume) = volume {
             for task in bound_tasks(self.view, volume) {
                 let before = Some(task);
@@ -220,8 +220,8 @@ impl<'a, T: Copy> NameIndex<'a, T> {
         let (literal, is_template) = literal_prefix(name);
 
         // Look for the same name or, if `name` is a template, for one that it can expand to:
-        // `db{{...}}` overlaps with `db1`. Such keys sort directly from `literal` on, so the first
-        // one decides.
+        // `db{{...}}` overlaps with `db1`. In sorted order, the keys that start with `literal` come
+        // directly at or after it, so only the first key from there needs to be tested.
         let mut following = self.literals.range::<str, _>((Included(literal), Unbounded));
         if let Some((other, value)) = following.next()
             && (*other == literal || (is_template && other.starts_with(literal)))

@@ -56,8 +56,9 @@ pub fn check(before: &View, view: &View, id: &Id<Service>) -> Result<(), ApiErro
                 .map_err(|error| ApiError::Invalid(format!("{subject} {error}")))?;
 
             let was_reserved = stored.is_some_and(|stored| reserves(stored, network, address));
-            if !was_reserved && let Some(user) = find_user(view, service, network, address) {
-                return Err(ApiError::Conflict(format!("{subject} is already in use by {user}")));
+            if !was_reserved && let Some(holder) = describe_holder(view, service, network, address)
+            {
+                return Err(ApiError::Conflict(format!("{subject} is already in use by {holder}")));
             }
         }
     }
@@ -97,7 +98,7 @@ fn check_ipv4_and_find_gateway(
 ) -> Result<Ipv4Addr, AddressError> {
     let configured = network.configured_subnets();
     let subnets = if configured.is_empty() { network.subnets() } else { configured };
-    let Some(first) = subnets.first() else {
+    let Some(first_subnet) = subnets.first() else {
         return Err(AddressError::NoIpv4Subnet);
     };
 
@@ -109,7 +110,7 @@ fn check_ipv4_and_find_gateway(
     }
 
     // Without an allocated or configured gateway, the first host address becomes the gateway.
-    let first_host = Ipv4Addr::from_bits(first.network().to_bits() | 1);
+    let first_host = Ipv4Addr::from_bits(first_subnet.network().to_bits() | 1);
     Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(first_host))
 }
 
@@ -122,24 +123,24 @@ fn check_ipv6_and_find_gateway(
 ) -> Result<Ipv6Addr, AddressError> {
     let mut ipam = network.spec.iter().flat_map(|spec| &spec.ipam);
     let configured = ipam.find_map(|config| config.subnet.parse::<Ipv6Net>().ok());
-    let Some(net) = network.ipv6_subnet().or(configured) else {
+    let Some(ipv6_subnet) = network.ipv6_subnet().or(configured) else {
         return Err(AddressError::NoIpv6Subnet);
     };
 
-    if !net.contains(&address) || address == net.network() {
-        return Err(AddressError::NotIpv6Host(net));
+    if !ipv6_subnet.contains(&address) || address == ipv6_subnet.network() {
+        return Err(AddressError::NotIpv6Host(ipv6_subnet));
     }
 
     // An endpoint's IPv6 address embeds its IPv4 address. If the static address embeds one that the
     // network could assign to another endpoint, that endpoint would get the same IPv6 address.
-    if let Some(ipv4) = subnet::embedded_ipv4(net, address)
+    if let Some(ipv4) = subnet::embedded_ipv4(ipv6_subnet, address)
         && may_allocate(network, ipv4)
         && config.static_ipv4() != Some(ipv4)
     {
         return Err(AddressError::DerivedFromIpv4(ipv4));
     }
 
-    let first_host = Ipv6Addr::from_bits(net.network().to_bits() | 1);
+    let first_host = Ipv6Addr::from_bits(ipv6_subnet.network().to_bits() | 1);
     Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(first_host))
 }
 
@@ -164,8 +165,13 @@ fn reserves(service: &Service, network: &Network, address: IpAddr) -> bool {
 
 /// Describes the object that has the address and is not about to release it. The tasks of `service`
 /// itself do not count, because they pass the address on to their replacements.
-fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr) -> Option<String> {
-    let is_match = |network_id: &str, other_address: &str| {
+fn describe_holder(
+    view: &View,
+    service: &Service,
+    network: &Network,
+    address: IpAddr,
+) -> Option<String> {
+    let is_same_address = |network_id: &str, other_address: &str| {
         network_id == network.id && other_address.parse() == Ok(address)
     };
 
@@ -175,19 +181,23 @@ fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr)
         }
 
         let mut vips = other.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
-        let is_vip = vips.any(|vip| is_match(&vip.network_id, &vip.address));
+        let is_vip = vips.any(|vip| is_same_address(&vip.network_id, &vip.address));
         if is_vip || (other.id != service.id && keeps_address(view, other, network, address)) {
             return Some(format!("service {}", other.name()));
         }
     }
 
     for node in view.all::<Node>() {
-        if node.attachments.iter().any(|own| is_match(&own.network_id, &own.address)) {
+        if node
+            .attachments
+            .iter()
+            .any(|attachment| is_same_address(&attachment.network_id, &attachment.address))
+        {
             return Some(format!("node {}", node.hostname()));
         }
 
         let mut containers = node.container_attachments.iter();
-        if containers.any(|container| is_match(&container.network_id, &container.address)) {
+        if containers.any(|container| is_same_address(&container.network_id, &container.address)) {
             return Some(format!("a container on node {}", node.hostname()));
         }
     }

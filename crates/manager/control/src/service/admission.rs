@@ -9,8 +9,9 @@ use super::canonical::without_empty_sections;
 use super::image_access::images;
 use crate::write::ImageAdmission;
 
-/// Returns whether writing `spec` starts tasks from a template that is not running. Other changes,
-/// such as scaling, remain possible for a service that violates the policy.
+/// Returns whether the trust policy must admit `spec`. That is the case if writing it starts tasks
+/// from a template that is not running. Other changes, such as scaling, remain possible for a
+/// service that violates the policy.
 pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
     let is_stopped = stored.is_stopped();
@@ -23,16 +24,16 @@ pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
         return false;
     }
 
-    // The leader updates the cluster registry to renew its certificate. That must remain possible
-    // under any policy, as long as the images stay the same.
+    // The cluster registry is a system service, which the leader updates to renew its certificate.
+    // That must remain possible under any policy, as long as the images stay the same.
     if stack::is_system(stored.labels())
         && stored.spec.as_ref().and_then(image_names) == image_names(spec)
     {
         return false;
     }
 
-    // Any update resumes a paused update. It also runs a job again, unless the job waits for its
-    // schedule.
+    // Writing even an unchanged spec starts tasks in two cases: it resumes a paused rolling update,
+    // and it runs a job again unless the job waits for its schedule.
     let remains_scheduled = stored.schedule().is_some() && spec.schedule.is_some();
     let reruns_job = stored.is_job() && !remains_scheduled;
     if stored.is_update_paused() || reruns_job {

@@ -41,7 +41,8 @@ pub fn update_image(
     if let Some(access) = service.image_access.get(&previous_image).copied() {
         service.image_access.insert(image.to_owned(), access);
     }
-    // The same holds for a mounted image that admission has just pinned to a digest.
+    // If admission has just pinned a mounted image to a digest, the pinned reference inherits the
+    // limits of the original one.
     for (reference, access) in service.image_access.clone() {
         if let Some(pinned) = context.admission().pinned(&reference) {
             service.image_access.insert(pinned, access);
@@ -71,8 +72,9 @@ pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Resu
             continue;
         }
 
-        // Later deployments keep the recorded image, so an operator must not be able to record one
-        // of another repository.
+        // Later deployments may keep the image that is recorded here. It must be from the same
+        // repository as the restored image, or an operator could use a rollback to bring in an
+        // image from another one.
         let image = auto_update::image(replaced);
         let restored_image = auto_update::image(restored);
         if image == restored_image || repository(image) != repository(restored_image) {

@@ -21,16 +21,17 @@ use crate::operator::ownership::members;
 /// During a release, the previous spec remains the stable one, so that every kind of rollback
 /// restores it.
 pub(super) fn update_state(before: &Service, service: &mut Service) {
-    let first_step = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
+    let at_first_step =
+        CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
 
     let Some(mut state) = service.canary.take() else {
         // No release is in progress.
         let starts_release = service.canary_config().is_some()
             && is_new_version(before.spec.as_ref(), service.spec.as_ref())
-            && obstacle(before).is_none()
+            && release_obstacle(before).is_none()
             && service.replicas() != Some(0);
         if starts_release {
-            service.canary = Some(first_step);
+            service.canary = Some(at_first_step);
         }
         return;
     };
@@ -53,15 +54,17 @@ pub(super) fn update_state(before: &Service, service: &mut Service) {
     let steps_before = before.canary_config().map(|config| &config.steps);
     if service.spec_version != before.spec_version || steps != steps_before {
         // New tasks or new steps restart the release.
-        state = first_step;
+        state = at_first_step;
     } else if before.is_update_paused() {
         // An update resumes a paused release at its current step.
-        state = CanaryState { step: state.step, percent: state.percent, ..first_step };
+        state = CanaryState { step: state.step, percent: state.percent, ..at_first_step };
     } else {
+        // The release continues, so undo the reset of the update status by the caller.
         service.update_status.clone_from(&before.update_status);
     }
 
-    // An update that removes the canary settings ends the release.
+    // The state was taken out of the service above. It is put back unless the update has removed
+    // the canary settings, which ends the release.
     if service.canary_config().is_some() {
         service.canary = Some(state);
     }
@@ -77,8 +80,8 @@ fn compared_template(spec: Option<&ServiceSpec>) -> Option<TaskSpec> {
     Some(TaskSpec { force_update: 0, placement: None, ..task })
 }
 
-/// Returns why a service cannot be the stable version of a comparison.
-fn obstacle(stable: &Service) -> Option<String> {
+/// Returns why no release can start with `stable` as its stable version, or `None` if one can.
+fn release_obstacle(stable: &Service) -> Option<String> {
     if http_ports(stable).is_empty() {
         return Some("the previous version had no route".into());
     }
@@ -104,7 +107,7 @@ pub fn warning(before: &View, service: &Service) -> Option<String> {
         return None;
     }
 
-    let reason = obstacle(old)?;
+    let reason = release_obstacle(old)?;
     Some(format!("this update is not a canary release, because {reason}"))
 }
 

@@ -55,7 +55,8 @@ impl<'a> ServiceApplier<'a> {
                 let request = UpdateServiceRequest {
                     service_id: id.clone(),
                     registry_auth,
-                    // A stack declares its count, which is 1 unless the file says otherwise.
+                    // The stack's number of replicas is stored as it is. It is 1 if the file has
+                    // none.
                     explicit_replicas: true,
                     ..UpdateServiceRequest::default()
                 };
@@ -92,9 +93,9 @@ impl<'a> ServiceApplier<'a> {
     }
 }
 
-/// Copies the force-update counter of `stored`, so that its tasks are not replaced needlessly. If
-/// the service is autoscaled, also copies its replica count, clamped to the new range. Keeps an
-/// automatically updated image.
+/// Copies into a declared spec the values that have changed at run time and that a deployment must
+/// not reset: an automatically updated image, the counter of forced restarts, and the replica count
+/// of an autoscaled service, clamped to the new range.
 fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
     stored.keep_auto_updated_image(&mut spec);
     if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {

@@ -2,7 +2,8 @@
 //! one is fetched from.
 //!
 //! There is one record per image reference, and it is kept as long as a rollback could restore that
-//! image. An unchanged image keeps its record regardless of which client updates the service.
+//! image. An unchanged image keeps its record regardless of which client updates the service. An
+//! image without a record is unrestricted.
 
 use swarm_access::error::ApiError;
 use swarm_api::image_access::ImagePolicy;
@@ -31,23 +32,25 @@ pub fn update_records(
         .map(str::to_owned)
         .collect();
 
-    for image in added {
-        // The trust policy may have replaced the tag that the client selected with a digest, so
-        // `image` can differ from `selected`. The access is decided for `selected`, and then copied
-        // to `image`.
-        let selected = context.admission().unpinned(&image).unwrap_or_else(|| image.clone());
+    for spec_image in added {
+        // If the client requested a tag, the trust policy may have pinned it to a digest in the
+        // spec. The access is decided for the requested reference, and then copied to the one in
+        // the spec. Without pinning, the two are equal.
+        let requested_image =
+            context.admission().unpinned(&spec_image).unwrap_or_else(|| spec_image.clone());
 
-        if !stored_images.contains(&selected.as_str()) {
+        if !stored_images.contains(&requested_image.as_str()) {
             if let Some(operator) = restricted_client(context.client.as_ref()) {
-                record_operator_image(operator, view, stored, service, &selected)?;
+                record_operator_image(operator, view, stored, service, &requested_image)?;
             } else if !is_rollback {
                 // An admin who selects the image lifts the restrictions of an earlier operator.
-                service.image_access.retain(|name, _| *name != selected && *name != image);
+                service.image_access.remove(&requested_image);
+                service.image_access.remove(&spec_image);
             }
         }
 
-        if let Some(access) = service.image_access.get(&selected).copied() {
-            service.image_access.insert(image, access);
+        if let Some(access) = service.image_access.get(&requested_image).copied() {
+            service.image_access.insert(spec_image, access);
         }
     }
 
@@ -73,11 +76,11 @@ fn record_operator_image(
 ) -> Result<(), ApiError> {
     let parsed = ImageRef::parse(image).map_err(|error| ApiError::Invalid(error.to_string()))?;
     let stored_images = stored.into_iter().flat_map(current_images);
-    let is_same_repository = stored_images
+    let already_uses_repository = stored_images
         .filter_map(|image| ImageRef::parse(image).ok())
         .any(|old| old.registry == parsed.registry && old.repository == parsed.repository);
 
-    if stored.is_some() && !is_same_repository {
+    if stored.is_some() && !already_uses_repository {
         // The credentials may belong to an admin and grant access beyond the original repository.
         service.registry_auth = None;
     }
@@ -86,12 +89,14 @@ fn record_operator_image(
         return Ok(());
     }
 
-    // An operator may use a repository of the cluster registry that is not allowed for it only if
-    // the service already runs an image from there.
-    let rule = image_rule(view)?;
-    let access = rule.access(operator, &parsed);
-    let is_foreign = access == ImageAccess::Registry && rule.is_in_cluster_registry(&parsed);
-    if is_foreign && !is_same_repository {
+    // `ImageAccess::Registry` means that the repository is not among those allowed for the
+    // operator. Nodes may still pull from such a repository on an external registry. On the cluster
+    // registry, it is denied unless the service already runs an image from it.
+    let policy = image_rule(view)?;
+    let access = policy.access(operator, &parsed);
+    let is_disallowed_cluster_repository =
+        access == ImageAccess::Registry && policy.is_in_cluster_registry(&parsed);
+    if is_disallowed_cluster_repository && !already_uses_repository {
         return Err(ApiError::Denied(format!(
             "client {} is not allowed to use repository {} of the cluster registry: use a name \
              with the stack's prefix, or have an admin allow it with 'client create --image'",
@@ -103,7 +108,7 @@ fn record_operator_image(
     Ok(())
 }
 
-/// Returns the rules for the access of operators to repositories.
+/// Returns the policy that determines the [`ImageAccess`] of an operator to a repository.
 pub fn image_rule(view: &View) -> Result<ImagePolicy<'_>, ApiError> {
     let cluster = stored_cluster(view)?;
     Ok(ImagePolicy {

@@ -11,21 +11,26 @@ use swarm_raft_store::View;
 
 use crate::daemon_port::daemon_port_purpose;
 
-/// Index of published ports by number and protocol.
+/// Index of published ports.
 #[derive(Default)]
-pub struct PublishedPorts<'p>(HashMap<(u32, i32), Vec<&'p PortConfig>>);
+pub struct PublishedPorts<'p> {
+    by_number_and_protocol: HashMap<(u32, i32), Vec<&'p PortConfig>>,
+}
 
 impl<'p> PublishedPorts<'p> {
     /// Adds a port. Dynamically assigned ports are skipped because they cannot conflict.
     pub fn insert(&mut self, port: &'p PortConfig) {
         if port.published != 0 {
-            self.0.entry((port.published, port.protocol)).or_default().push(port);
+            self.by_number_and_protocol
+                .entry((port.published, port.protocol))
+                .or_default()
+                .push(port);
         }
     }
 
     /// Returns the ports with the same number and protocol as `port`, on any host address.
     pub fn with_same_number(&self, port: &PortConfig) -> &[&'p PortConfig] {
-        self.0.get(&(port.published, port.protocol)).map_or(&[], Vec::as_slice)
+        self.by_number_and_protocol.get(&(port.published, port.protocol)).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the ports that conflict with `port` on the same host.
@@ -46,7 +51,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     for port in added {
         let number = port.published;
 
-        // VXLAN uses the first port, encrypted networks the next one.
+        // VXLAN uses the data path port, and encrypted networks use the port after it.
         let is_data_path =
             data_path_port != 0 && (data_path_port..=data_path_port + 1).contains(&number);
         if is_data_path && port.protocol() == Protocol::Udp {
@@ -108,13 +113,15 @@ pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(
         return Ok(());
     }
 
-    let mut existing = PublishedPorts::default();
+    let mut previously_published = PublishedPorts::default();
     for port in before.get::<Service>(id).map(Service::ports).unwrap_or_default() {
-        existing.insert(port);
+        previously_published.insert(port);
     }
+
+    // A port that the service already published stays valid, even if a node has reserved it since.
     let mut added = fixed.clone();
     added.retain(|port| {
-        let was_published = existing.conflicts(port).any(|old| old == *port);
+        let was_published = previously_published.conflicts(port).any(|old| old == *port);
         !was_published
     });
     check_reserved(view, &added)?;
@@ -126,12 +133,16 @@ pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(
 
     let name = spec.name();
     for other in view.all::<Service>().filter(|other| other.id() != id) {
-        for used in other.reserved_ports() {
-            if let Some(port) =
-                requested.conflicts(used).find(|port| port::conflicts_in_cluster(port, used))
+        for other_port in other.reserved_ports() {
+            if let Some(port) = requested
+                .conflicts(other_port)
+                .find(|port| port::conflicts_in_cluster(port, other_port))
             {
-                let kind =
-                    if used.is_ingress() { "an ingress port" } else { "a host-published port" };
+                let kind = if other_port.is_ingress() {
+                    "an ingress port"
+                } else {
+                    "a host-published port"
+                };
                 return Err(ApiError::Conflict(format!(
                     "port '{}' of service '{name}' is already in use by service '{}' as {kind}",
                     port.published,

@@ -39,14 +39,14 @@ impl Check<View> for RunningTasks {
             let counts = task_counts(view, service);
             if !service.is_job() && counts.running < counts.desired {
                 let cause = format!("{} of {} tasks running", counts.running, counts.desired);
-                report.add(&SERVICE_DEGRADED, Object::of(service), cause, see_tasks(service));
+                report.add(&SERVICE_DEGRADED, Object::of(service), cause, remedy(service));
             }
 
             let tasks = view.tasks_by_service(service.id()).filter(|task| task.should_run());
             let reasons: BTreeSet<_> = tasks.filter_map(|task| task.userns_fallback()).collect();
             for reason in reasons {
                 let cause = format!("uses the host user namespace: {reason}");
-                report.add(&HOST_USER_NAMESPACE, Object::of(service), cause, see_tasks(service));
+                report.add(&HOST_USER_NAMESPACE, Object::of(service), cause, remedy(service));
             }
         }
     }
@@ -77,7 +77,7 @@ impl Check<View> for JobRuns {
                 let kind = if is_last { JOB_FAILED } else { EARLIER_JOB_RUN_FAILED };
                 let cause = format!("run {} failed: {}", run.iteration, run.message);
                 report
-                    .add(&kind, Object::of(service), cause, see_tasks(service))
+                    .add(&kind, Object::of(service), cause, remedy(service))
                     .occurrence(run.iteration)
                     .redacted(format!("run {} failed: {REDACTED}", run.iteration));
             }
@@ -111,18 +111,13 @@ impl Check<View> for Deployments {
                 && matches!(status.state(), RollbackStarted | RollbackPaused | RollbackCompleted)
             {
                 report
-                    .add(
-                        &SERVICE_ROLLED_BACK,
-                        Object::of(service),
-                        &status.reason,
-                        see_tasks(service),
-                    )
+                    .add(&SERVICE_ROLLED_BACK, Object::of(service), &status.reason, remedy(service))
                     .occurrence(status.started_index);
             }
 
             if let Some(cause) = deploy_failure(view, service) {
                 report
-                    .add(&DEPLOY_FAILED, Object::of(service), cause, see_tasks(service))
+                    .add(&DEPLOY_FAILED, Object::of(service), cause, remedy(service))
                     .occurrence(service.spec_version);
             }
         }
@@ -151,6 +146,6 @@ fn deploy_failure(view: &View, service: &Service) -> Option<String> {
     }
 }
 
-fn see_tasks(service: &Service) -> String {
+fn remedy(service: &Service) -> String {
     format!("run 'swarmctl service ps {}' for details", service.name())
 }

@@ -26,9 +26,11 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
     if let Some(container) = spec.task.as_mut().and_then(|task| task.container.as_mut()) {
         for secret in &mut container.secrets {
             let stored = by_id_or_name::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
-            // A task receives a secret once, however many environment variables it sets.
-            let is_counted = secret.env.is_some() && !secrets_in_variables.insert(&stored.id);
-            if !is_counted {
+            // A secret that sets several environment variables is sent to the task once, so its
+            // size counts once. `insert` returns false for a repetition.
+            let is_already_counted =
+                secret.env.is_some() && !secrets_in_variables.insert(&stored.id);
+            if !is_already_counted {
                 total_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
             }
             set_reference(stored, &mut secret.secret_id, &mut secret.secret_name);
@@ -179,7 +181,8 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
     check_unique_addresses(&task.networks)?;
     task.networks = merge_duplicates(std::mem::take(&mut task.networks));
 
-    // `attached` omits predefined networks, so equal lengths mean that there are none.
+    // `attached` omits predefined networks such as `host`. If it is as long as `task.networks`, the
+    // service uses none of them.
     let has_only_lan_networks = task.networks.len() == attached.len()
         && attached.iter().all(|network| network.driver().is_lan());
     if has_host_port
@@ -216,11 +219,11 @@ fn check_unique_addresses(attachments: &[NetworkAttachmentConfig]) -> Result<(),
 fn merge_duplicates(attachments: Vec<NetworkAttachmentConfig>) -> Vec<NetworkAttachmentConfig> {
     let mut merged: Vec<NetworkAttachmentConfig> = Vec::new();
     for mut attachment in attachments {
-        match merged.iter_mut().find(|first| first.target == attachment.target) {
-            Some(first) => {
-                attachment.aliases.retain(|alias| !first.aliases.contains(alias));
-                first.aliases.extend(attachment.aliases);
-                first.driver_opts.extend(attachment.driver_opts);
+        match merged.iter_mut().find(|kept| kept.target == attachment.target) {
+            Some(kept) => {
+                attachment.aliases.retain(|alias| !kept.aliases.contains(alias));
+                kept.aliases.extend(attachment.aliases);
+                kept.driver_opts.extend(attachment.driver_opts);
             }
             None => merged.push(attachment),
         }

@@ -139,7 +139,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     static_address::validate(spec).map_err(invalid)?;
     swarm_spec::canary::validate(spec).map_err(invalid)?;
     check_userns(task)?;
-    check_shared_settings(spec, replicas)?;
+    check_namespaces_and_mac_address(spec, replicas)?;
 
     let container =
         task.container.as_ref().ok_or_else(|| invalid("the container spec is missing"))?;
@@ -150,7 +150,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 
 /// Rejects a service that joins its own namespaces, and a MAC address that several tasks would
 /// have.
-fn check_shared_settings(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiError> {
+fn check_namespaces_and_mac_address(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiError> {
     let access = spec.container().and_then(|container| container.host_access.as_ref());
     if access.is_some_and(|access| access.joined_services().contains(spec.name())) {
         return Err(invalid("a service cannot join its own namespaces"));

@@ -13,13 +13,13 @@ use crate::volume::users::FIRST_SLOT;
 /// preceded the change.
 pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {
     let old = before.get::<Service>(service.id());
-    let old_names = old.map(stateful_names).unwrap_or_default();
-    let names = stateful_names(service);
+    let old_stateful = old.map(stateful_names).unwrap_or_default();
+    let new_stateful = stateful_names(service);
     let mut warnings = Vec::new();
 
-    for name in &old_names {
+    for name in &old_stateful {
         let Some(mount) = claim::find_mount(service, name) else { continue };
-        let is_still_stateful = names.contains(name);
+        let is_still_stateful = new_stateful.contains(name);
         if is_managed(before, name) && !mount.read_only && !is_still_stateful {
             warnings.push(format!(
                 "tasks no longer follow the managed volume {name}: each node gets a separate \
@@ -28,7 +28,7 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
         }
 
         let old_mount = old.and_then(|old| claim::find_mount(old, name));
-        if old_mount.is_some_and(has_schedule) && !has_schedule(mount) {
+        if old_mount.is_some_and(has_backup_schedule) && !has_backup_schedule(mount) {
             warnings.push(format!(
                 "this update removes the backup schedule of volume {name}; the docker CLI drops \
                  x-backup, so use swarm.backup.* volume labels with it"
@@ -36,13 +36,13 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
         }
     }
 
-    for name in &names {
-        if old_names.contains(name) || is_managed(before, name) {
+    for name in &new_stateful {
+        if old_stateful.contains(name) || is_managed(before, name) {
             continue;
         }
 
         // The warning reveals where the volume is, so the client must have access to it.
-        if let Some(warning) = excluded_data(before, service, name)
+        if let Some(warning) = excluded_data_warning(before, service, name)
             && operator::check_volume(context.client.as_ref(), before, name).is_ok()
         {
             warnings.push(warning);
@@ -55,8 +55,8 @@ fn is_managed(view: &View, name: &str) -> bool {
     view.by_name::<Volume>(name).is_some()
 }
 
-/// Returns the names of the volumes that the service's tasks follow from node to node. The first
-/// slot represents the others.
+/// Returns the names of the volumes that the service's tasks follow from node to node. Templates in
+/// the names are expanded for slot 1 only.
 fn stateful_names(service: &Service) -> Vec<String> {
     let Some(spec) = service.task_spec() else { return Vec::new() };
     claim::claims(service, spec, FIRST_SLOT)
@@ -66,13 +66,13 @@ fn stateful_names(service: &Service) -> Vec<String> {
         .collect()
 }
 
-fn has_schedule(mount: &Mount) -> bool {
+fn has_backup_schedule(mount: &Mount) -> bool {
     matches!(policy::backup(&mount.volume_labels), Ok(Some(policy)) if policy.schedule.is_some())
 }
 
 /// Warns about an unmanaged volume that exists only on nodes that the service's constraints
 /// exclude.
-fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
+fn excluded_data_warning(view: &View, service: &Service, name: &str) -> Option<String> {
     let spec = service.task_spec()?;
     let nodes: Vec<&Node> = view
         .all::<Node>()

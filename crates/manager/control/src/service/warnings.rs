@@ -56,6 +56,8 @@ pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
         return None;
     }
 
+    // The service stops its only task first, before and after this update, although a new service
+    // with the same spec would default to starting the new task first.
     let is_avoidable = service.replicas() == Some(1)
         && old.update.as_ref()?.order() == UpdateOrder::StopFirst
         && new.update.as_ref()?.order() == UpdateOrder::StopFirst
@@ -111,6 +113,7 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
         });
     }
 
+    // Even if each constraint is satisfied by some node, no node may satisfy all of them.
     let is_satisfiable =
         view.all::<Node>().any(|node| parsed.iter().all(|constraint| constraint.matches(node)));
     if warnings.is_empty() && !parsed.is_empty() && !is_satisfiable {
@@ -157,17 +160,17 @@ fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let window = policy.window.as_ref().map(to_std).filter(|w| !w.is_zero())?;
     let delay = to_std_or(policy.delay.as_ref(), defaults::RESTART_DELAY);
     let attempts = u32::try_from(policy.max_attempts).unwrap_or(u32::MAX);
-    let needed = delay.saturating_mul(attempts);
-    if attempts == 0 || window > needed {
+    let time_for_all_attempts = delay.saturating_mul(attempts);
+    if attempts == 0 || window > time_for_all_attempts {
         return None;
     }
 
     let window = duration::format(window);
     let delay = duration::format(delay);
-    let needed = duration::format(needed);
+    let total_time = duration::format(time_for_all_attempts);
     Some(format!(
         "the limit of {attempts} restarts is never reached: the window is {window}, but \
-         {attempts} restarts {delay} apart take {needed}; increase or remove the window"
+         {attempts} restarts {delay} apart take {total_time}; increase or remove the window"
     ))
 }
 

@@ -32,8 +32,8 @@ pub async fn apply(
     apply_in_phase(context, request, Phase::Deploy).await
 }
 
-/// Like [`apply`], for the copy of the store in a dry run, which precedes the upload of large
-/// files.
+/// Like [`apply`], but for a dry run on a copy of the store. The client has not uploaded its large
+/// files yet, so a digest that matches no stored version is accepted.
 pub async fn simulate(
     context: &ControlContext,
     request: ApplyStackRequest,
@@ -46,11 +46,11 @@ async fn apply_in_phase(
     request: ApplyStackRequest,
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
-    let stack = declare(context, request.spec, request.keep_omitted_files).await?;
+    let stack = prepare_stack(context, request.spec, request.keep_omitted_files).await?;
     let sync = request.sync.as_ref();
 
-    let effect = sync.map(FollowEffect::Sync);
-    let result = commit(context, &stack.name, &request.expected_state, effect, |writer| {
+    let follow_effect = sync.map(FollowEffect::Sync);
+    let result = commit(context, &stack.name, &request.expected_state, follow_effect, |writer| {
         let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
 
         follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
@@ -68,7 +68,7 @@ pub async fn upload(
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
     let keep_omitted_files = false;
-    let stack = declare(context, request.spec, keep_omitted_files).await?;
+    let stack = prepare_stack(context, request.spec, keep_omitted_files).await?;
 
     context
         .write_idempotent(|tx| {
@@ -82,7 +82,7 @@ pub async fn upload(
 }
 
 /// Authorizes, decrypts and validates the spec of a request.
-async fn declare(
+async fn prepare_stack(
     context: &ControlContext,
     spec: Option<StackSpec>,
     keep_omitted_files: bool,
@@ -102,12 +102,13 @@ pub async fn roll_back(
 
     // Without the suspension, the next sync would undo the rollback.
     let reason = format!("rolled back by {}", context.user);
-    let effect = Some(FollowEffect::Suspend(&reason));
+    let follow_effect = Some(FollowEffect::Suspend(&reason));
 
-    let result = commit(context, &request.stack, &request.expected_state, effect, |writer| {
-        restore(writer, request.revision)
-    })
-    .await?;
+    let result =
+        commit(context, &request.stack, &request.expected_state, follow_effect, |writer| {
+            restore(writer, request.revision)
+        })
+        .await?;
     Ok(RollbackStackResponse { result: Some(result) })
 }
 
@@ -120,13 +121,13 @@ enum FollowEffect<'a> {
     Suspend(&'a str),
 }
 
-/// Runs `write` and records a revision in one transaction. `effect` is `None` for a manual
-/// deployment.
+/// Runs `write` and records a revision in one transaction. `follow_effect` is `None` for a manual
+/// deployment. Fails if `expected_state` shows that the stack has changed since the client saw it.
 async fn commit(
     context: &ControlContext,
     stack: &str,
     expected_state: &str,
-    effect: Option<FollowEffect<'_>>,
+    follow_effect: Option<FollowEffect<'_>>,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
@@ -138,7 +139,7 @@ async fn commit(
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, mut warnings, .. } = writer;
 
-        let transition = effect.map(|effect| match effect {
+        let transition = follow_effect.map(|effect| match effect {
             FollowEffect::Sync(attempt) => Transition::Applied(attempt, revision),
             FollowEffect::Suspend(reason) => Transition::Suspend(reason),
         });
@@ -154,6 +155,7 @@ async fn commit(
             add_service_warnings(context, &before, &after, &mut result);
             Ok(result)
         }
+        // An earlier attempt of this request has committed the change.
         Ok(None) => Ok(earlier_result(context, stack)),
         Err(ApiError::Store(error @ StoreError::TooLarge { .. })) => {
             Err(ApiError::Invalid(format!(
@@ -327,8 +329,8 @@ fn write_services(
     }
 
     // The checks of the features would run at the end of the transaction anyway. Running them here
-    // too lets their errors name the position in the stack file. `locations` is parallel to
-    // `writer.services`.
+    // too lets their errors name the position in the stack file, which `locate` finds by service
+    // ID. `locations[i]` is the position of `writer.services[i]`.
     let locate = |id: &str| {
         let index = writer.services.iter().position(|service| service.id == id);
         let location = index.and_then(|index| locations.get(index).copied());

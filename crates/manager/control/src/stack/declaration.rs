@@ -60,7 +60,7 @@ impl DeclaredStack {
             ($declarations:ident, $type:ident) => {
                 $declarations.into_iter().map(|declaration| {
                     let mut spec = declaration.spec.unwrap_or_default();
-                    add_label(&mut spec.annotations, &name);
+                    add_stack_label(&mut spec.annotations, &name);
                     // A client sends a large file separately, and only its digest here.
                     let is_digest = spec.data.is_empty() && !declaration.sha256.is_empty();
                     if is_digest {
@@ -82,7 +82,7 @@ impl DeclaredStack {
         let networks =
             networks.into_iter().map(|NetworkDeclaration { spec, external, location }| {
                 let mut spec = spec.unwrap_or_default();
-                add_label(&mut spec.annotations, &name);
+                add_stack_label(&mut spec.annotations, &name);
                 let object = Network { spec: Some(spec), ..Network::default() };
                 Declared { object, external, location, is_digest: false, is_kept: false }
             });
@@ -90,7 +90,7 @@ impl DeclaredStack {
         let services =
             services.into_iter().map(|ServiceDeclaration { spec, registry_auth, location }| {
                 let mut spec = spec.unwrap_or_default();
-                add_label(&mut spec.annotations, &name);
+                add_stack_label(&mut spec.annotations, &name);
                 let object = Service { spec: Some(spec), registry_auth, ..Service::default() };
                 Declared { object, external: false, location, is_digest: false, is_kept: false }
             });
@@ -114,7 +114,7 @@ impl DeclaredStack {
     pub fn check_names(&self, view: &View) -> Result<(), ApiError> {
         let stack = &self.name;
         let mut errors = Vec::new();
-        collect_errors(&mut errors, view, &self.networks, |current| {
+        collect_name_errors(&mut errors, view, &self.networks, |current| {
             // Reusing the network would expose this stack's services to the stack that created it.
             let owner = stack_name(current);
             if owner.is_empty() || owner == stack {
@@ -129,10 +129,10 @@ impl DeclaredStack {
 
         // An existing secret or config is never a conflict, because other data becomes a new
         // version.
-        collect_errors(&mut errors, view, &self.secrets, |_| None);
-        collect_errors(&mut errors, view, &self.configs, |_| None);
+        collect_name_errors(&mut errors, view, &self.secrets, |_| None);
+        collect_name_errors(&mut errors, view, &self.configs, |_| None);
 
-        collect_errors(&mut errors, view, &self.services, |current| {
+        collect_name_errors(&mut errors, view, &self.services, |current| {
             if stack_name(current) == stack {
                 return None;
             }
@@ -147,7 +147,7 @@ impl DeclaredStack {
     }
 }
 
-fn add_label(annotations: &mut Option<Annotations>, stack: &str) {
+fn add_stack_label(annotations: &mut Option<Annotations>, stack: &str) {
     annotations.get_or_insert_default().labels.insert(NAMESPACE_LABEL.into(), stack.into());
 }
 
@@ -191,7 +191,7 @@ fn validate_all<T: Stored>(
 
 /// Adds an error for each missing external object, and for each existing object for which
 /// `conflict` returns a message.
-fn collect_errors<T: Stored>(
+fn collect_name_errors<T: Stored>(
     errors: &mut Vec<String>,
     view: &View,
     declarations: &[Declared<T>],
@@ -206,10 +206,11 @@ fn collect_errors<T: Stored>(
         let message = match view.by_name::<T>(name) {
             Some(current) if !external => conflict(current),
             None if *external && !is_predefined => {
-                let file = if is_network { "" } else { " FILE" };
+                let file_argument = if is_network { "" } else { " FILE" };
                 Some(format!(
                     "{noun} \"{name}\" is declared as external, but could not be found: create it \
-                     with 'swarmctl {noun} create {name}{file}' before the stack is deployed"
+                     with 'swarmctl {noun} create {name}{file_argument}' before the stack is \
+                     deployed"
                 ))
             }
             _ => None,

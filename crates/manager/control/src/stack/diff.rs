@@ -50,21 +50,21 @@ pub fn between_views(
     let mut old = StackManifest::default();
     let mut new = StackManifest::default();
 
-    for (was, is) in after.changes_since::<Service>(before) {
-        old.services.extend(was.map(|service| declared_state(before, service)));
-        new.services.extend(is.map(|service| declared_state(after, service)));
+    for (old_object, new_object) in after.changes_since::<Service>(before) {
+        old.services.extend(old_object.map(|service| declared_state(before, service)));
+        new.services.extend(new_object.map(|service| declared_state(after, service)));
     }
-    for (was, is) in after.changes_since::<Network>(before) {
-        old.networks.extend(was.and_then(|network| network.spec.clone()));
-        new.networks.extend(is.and_then(|network| network.spec.clone()));
+    for (old_object, new_object) in after.changes_since::<Network>(before) {
+        old.networks.extend(old_object.and_then(|network| network.spec.clone()));
+        new.networks.extend(new_object.and_then(|network| network.spec.clone()));
     }
-    for (was, is) in after.changes_since::<Secret>(before) {
-        old.secrets.extend(was.map(Secret::without_data));
-        new.secrets.extend(is.map(Secret::without_data));
+    for (old_object, new_object) in after.changes_since::<Secret>(before) {
+        old.secrets.extend(old_object.map(Secret::without_data));
+        new.secrets.extend(new_object.map(Secret::without_data));
     }
-    for (was, is) in after.changes_since::<Config>(before) {
-        old.configs.extend(was.map(Config::without_data));
-        new.configs.extend(is.map(Config::without_data));
+    for (old_object, new_object) in after.changes_since::<Config>(before) {
+        old.configs.extend(old_object.map(Config::without_data));
+        new.configs.extend(new_object.map(Config::without_data));
     }
 
     between_manifests(client, stack, [&old, &new])
@@ -88,7 +88,7 @@ fn compare(
                 manifest
                     .$objects
                     .iter()
-                    .filter_map(|o| Some((o.name(), o.spec.as_ref()?)))
+                    .filter_map(|object| Some((object.name(), object.spec.as_ref()?)))
                     .collect()
             })
         };
@@ -134,9 +134,10 @@ fn compare_kind<S: PartialEq>(
 fn changed_fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
     let mut fields = spec_diff::diff(before, after);
 
-    // If `secret_name` has changed, the change of `secret_id` next to it adds no information.
+    // A reference has a name and an ID, such as `secret_name` and `secret_id`. If the name has
+    // changed, the change of the ID adds no information and is omitted.
     let renamed = fields.iter().filter_map(|field| field.path.strip_suffix("_name"));
-    let ids: BTreeSet<String> = renamed.map(|prefix| format!("{prefix}_id")).collect();
-    fields.retain(|field| !ids.contains(&field.path));
+    let redundant_paths: BTreeSet<String> = renamed.map(|prefix| format!("{prefix}_id")).collect();
+    fields.retain(|field| !redundant_paths.contains(&field.path));
     fields
 }

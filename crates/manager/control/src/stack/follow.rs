@@ -10,7 +10,7 @@ use crate::context::ControlContext;
 use crate::service::warnings::trust_violations;
 
 /// Index of the new sync ID among the IDs that a request generates. The objects of a deployment
-/// count up from 0, so none of them gets the same ID.
+/// take their indexes from the low end, so the largest index cannot collide with them.
 const SYNC_ID_INDEX: usize = usize::MAX;
 
 /// Rejects a sync unless it comes from the stack's controller, and nothing has superseded it since

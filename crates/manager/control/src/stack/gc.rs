@@ -30,28 +30,32 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
         secret_stack.or(config_stack) == Some(stack)
     });
 
+    // Start with all managed files, and cross off each one that is referenced.
     let mut unused = writer.managed_files.clone();
-    for id in references(&view, Some(stack)) {
-        // References are produced lazily, those of the revisions first. They usually cover all
-        // files, and stopping then avoids a scan of all services and tasks.
+    let revisions_of = Some(stack);
+    for id in references(&view, revisions_of) {
+        // The stack's revisions come first and usually reference every file. The iterator is lazy,
+        // so stopping early avoids a scan of all services and tasks.
         if unused.is_empty() {
             break;
         }
         unused.remove(id);
     }
 
-    remove_all::<Secret>(writer, &view, &unused)?;
-    remove_all::<Config>(writer, &view, &unused)
+    remove_permitted::<Secret>(writer, &view, &unused)?;
+    remove_permitted::<Config>(writer, &view, &unused)
 }
 
 /// Removes the objects of kind `T` among `ids`, except those that the caller may not change.
-fn remove_all<T: Stored>(
+fn remove_permitted<T: Stored>(
     writer: &mut StackWriter<'_>,
     view: &View,
     ids: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
     for file in ids.iter().filter_map(|id| view.get::<T>(Id::new(id))) {
-        if check_readable(writer.context.client.as_ref(), file).is_ok() {
+        // `check_readable` succeeds only for the objects that the caller may change.
+        let may_change = check_readable(writer.context.client.as_ref(), file).is_ok();
+        if may_change {
             writer.tx.remove::<T>(file.id())?;
             writer.managed_files.remove(file.id().as_str());
         }
@@ -59,15 +63,22 @@ fn remove_all<T: Stored>(
     Ok(())
 }
 
-/// Returns the IDs of the secrets and configs that revisions, services, tasks and followed stacks
-/// use. If `stack` is set, only its revisions are considered.
-pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<Item = &'a str> {
+/// Returns the IDs of the secrets and configs that are in use, possibly with duplicates.
+///
+/// Services, tasks and the credentials for Git repositories count in the whole cluster. Revisions
+/// count for the stack `revisions_of`, or for all stacks if that is `None`.
+pub fn references<'a>(
+    view: &'a View,
+    revisions_of: Option<&'a str>,
+) -> impl Iterator<Item = &'a str> {
     let manifests = view
         .all::<StackManifest>()
-        .filter(move |manifest| stack.is_none_or(|stack| stack_name(*manifest) == stack));
+        .filter(move |manifest| revisions_of.is_none_or(|stack| stack_name(*manifest) == stack));
     let manifests: Vec<&StackManifest> = manifests.collect();
 
-    let declared = manifests.clone().into_iter().flat_map(StackManifest::file_ids);
+    let in_revisions = manifests.clone().into_iter().flat_map(StackManifest::file_ids);
+    // The services that a revision has recorded count like the current ones, because a rollback
+    // restores them.
     let in_services = manifests
         .into_iter()
         .flat_map(|manifest| &manifest.services)
@@ -78,11 +89,11 @@ pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<I
         .filter(|task| !task.is_terminal())
         .filter_map(Task::container)
         .flat_map(ContainerSpec::file_ids);
-    let credentials = in_use::follow_secrets(view)
+    let git_credentials = in_use::follow_secrets(view)
         .filter_map(|(name, _)| view.by_name::<Secret>(name))
         .map(|secret| secret.id.as_str());
 
-    declared.chain(in_services).chain(in_tasks).chain(credentials)
+    in_revisions.chain(in_services).chain(in_tasks).chain(git_credentials)
 }
 
 /// Returns the IDs of the secrets and configs in the service's spec and its rollback targets.

@@ -14,8 +14,8 @@ use crate::in_use;
 use crate::operator::ownership::{members, stack_name};
 use crate::service::canonical::without_empty_sections;
 
-/// Returns the stack's services and the members that they use, plus the secrets and configs in
-/// `declared_files`.
+/// Returns the stack's services, the networks, secrets and configs of the stack that they use, and
+/// the secrets and configs with the IDs `declared_files`.
 pub fn capture<'a>(
     view: &'a View,
     stack: &'a str,
@@ -24,24 +24,24 @@ pub fn capture<'a>(
     let mut services: Vec<&Service> = members(view, stack).collect();
     services.sort_by_key(|service| service.name());
 
-    let mut files: BTreeSet<&str> = declared_files.collect();
-    let mut networks: BTreeSet<&str> = BTreeSet::new();
+    let mut file_ids: BTreeSet<&str> = declared_files.collect();
+    let mut network_ids: BTreeSet<&str> = BTreeSet::new();
     for &service in &services {
         let Some(spec) = &service.spec else { continue };
         if let Some(container) = spec.container() {
-            files.extend(container.file_ids());
+            file_ids.extend(container.file_ids());
         }
-        files.extend(in_use::route_secrets(view, &spec.routes));
-        networks.extend(service.networks().iter().map(|attachment| attachment.target.as_str()));
+        file_ids.extend(in_use::route_secrets(view, &spec.routes));
+        network_ids.extend(service.networks().iter().map(|attachment| attachment.target.as_str()));
     }
 
     StackManifest {
         services: services.iter().map(|service| declared_state(view, service)).collect(),
-        networks: select::<Network>(view, stack, &networks)
+        networks: select::<Network>(view, stack, &network_ids)
             .filter_map(|n| n.spec.clone())
             .collect(),
-        secrets: select(view, stack, &files).map(Secret::without_data).collect(),
-        configs: select(view, stack, &files).map(Config::without_data).collect(),
+        secrets: select(view, stack, &file_ids).map(Secret::without_data).collect(),
+        configs: select(view, stack, &file_ids).map(Config::without_data).collect(),
         ..StackManifest::default()
     }
 }
@@ -63,8 +63,9 @@ fn select<'a, T: Stored>(
 pub fn declared_state(view: &View, service: &Service) -> Service {
     let mut spec = service.spec.clone().unwrap_or_default();
 
-    // Undo automatic updates of the image. The access record is looked up first, because it is
-    // stored for the image that runs now, and is then given to the declared image.
+    // Undo automatic updates of the image. `image_access` is keyed by the image that runs now, so
+    // its entry is read before the declared image is put back. The result has that entry under the
+    // declared image.
     let main_image_access = service.image_access.get(auto_update::image(&spec)).copied();
     if let Some(last) = service.last_auto_update() {
         auto_update::set_image(&mut spec, &last.declared_image, last.declared_platforms.clone());

@@ -38,7 +38,8 @@ pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), 
                 )));
             }
 
-            let updated = network::apply_spec(writer.tx.view(), stored, spec).map_err(add_hint)?;
+            let updated =
+                network::apply_spec(writer.tx.view(), stored, spec).map_err(add_rename_hint)?;
             writer.tx.update(updated.clone())?;
             updated
         }
@@ -65,8 +66,9 @@ pub fn restore(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<()
     apply(writer, spec)
 }
 
-/// Copies the settings of `current` that already satisfy `spec` although they are written
-/// differently.
+/// Copies into `spec` the settings of `current` that already satisfy it, so that they do not count
+/// as changes: the subnets if `spec` names none, and driver options that are written differently
+/// but mean the same encryption and MTU.
 fn keep_equivalent_settings(spec: &mut NetworkSpec, current: &NetworkSpec) {
     if spec.ipam.is_empty() {
         spec.ipam.clone_from(&current.ipam);
@@ -79,7 +81,7 @@ fn keep_equivalent_settings(spec: &mut NetworkSpec, current: &NetworkSpec) {
     }
 }
 
-fn add_hint(error: ApiError) -> ApiError {
+fn add_rename_hint(error: ApiError) -> ApiError {
     match error {
         ApiError::Invalid(message) => ApiError::Invalid(format!(
             "{message}; rename the network in the Compose file to move the services to a new \

@@ -51,7 +51,7 @@ pub async fn get(
 
     // Revision 0 stands for the current objects, which are shown with the Compose files of the
     // latest revision.
-    let (objects, recorded) = match request.revision {
+    let (objects, with_sources) = match request.revision {
         0 => (&current, latest),
         number => {
             let manifest = revision::find(&view, stack, number)?;
@@ -60,9 +60,9 @@ pub async fn get(
     };
 
     // Only admins and the client that sent the Compose files may read them.
-    let readable = match (recorded, restricted_client(context.client.as_ref())) {
+    let readable_sources = match (with_sources, restricted_client(context.client.as_ref())) {
         (Some(manifest), Some(client)) if client.id != manifest.source_client_id => None,
-        _ => recorded,
+        _ => with_sources,
     };
 
     let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
@@ -75,8 +75,8 @@ pub async fn get(
         networks: networks.map(|annotations| annotations.name.clone()).collect(),
         secrets: names(&objects.secrets),
         configs: names(&objects.configs),
-        sources: readable.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
-        profiles: readable.map(|manifest| manifest.profiles.clone()).unwrap_or_default(),
+        sources: readable_sources.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
+        profiles: readable_sources.map(|manifest| manifest.profiles.clone()).unwrap_or_default(),
     })
 }
 
@@ -89,7 +89,8 @@ pub async fn compare(
     let stack = request.stack.as_str();
     require_stack(&view, stack)?;
 
-    // A number of 0 selects the default. A stack with one revision is compared with that one.
+    // A number of 0 selects the default. A stack with a single revision has no previous one, so
+    // `from` is then revision 1.
     let from = match request.from {
         0 => revision::previous_number(&view, stack).max(1),
         number => number,

@@ -25,7 +25,8 @@ pub async fn remove(
     let response = context
         .write_idempotent(|tx| {
             query::require_stack(tx.view(), stack)?;
-            // This ends following, which releases the secrets that it uses.
+            // Removing the history also ends following a repository. That comes first, because the
+            // secrets that hold the Git credentials cannot be removed until then.
             history::remove(tx, stack)?;
 
             let mut response = RemoveStackResponse::default();

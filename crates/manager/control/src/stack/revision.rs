@@ -46,7 +46,7 @@ pub fn record(
         if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
             adopted.id = writer.new_id();
             let cause = StackRevision { action: "adopt".into(), ..Default::default() };
-            push(writer, &mut stack, adopted, cause)?;
+            append_revision(writer, &mut stack, adopted, cause)?;
         }
     }
 
@@ -58,7 +58,7 @@ pub fn record(
 
         let author = writer.context.user.clone();
         let cause = StackRevision { action, author, commit, restored, ..Default::default() };
-        push(writer, &mut stack, current, cause)?;
+        append_revision(writer, &mut stack, current, cause)?;
     }
 
     gc::remove_unused(writer)?;
@@ -77,13 +77,13 @@ pub fn record(
 pub fn new_stack(id: String, name: &str) -> Stack {
     Stack {
         id,
-        annotations: Some(Annotations { name: name.to_owned(), ..in_stack(name) }),
+        annotations: Some(Annotations { name: name.to_owned(), ..stack_annotations(name) }),
         ..Stack::default()
     }
 }
 
 /// Appends a revision with the action, author and commit of `cause`, and evicts the oldest.
-fn push(
+fn append_revision(
     writer: &mut StackWriter<'_>,
     stack: &mut Stack,
     manifest: StackManifest,
@@ -99,7 +99,9 @@ fn push(
     let created_at = Some(writer.context.clock.now().into());
     let manifest_id = manifest.id.clone();
     stack.revisions.push(StackRevision { number, created_at, changed, manifest_id, ..cause });
-    writer.tx.create(StackManifest { annotations: Some(in_stack(writer.stack)), ..manifest })?;
+    writer
+        .tx
+        .create(StackManifest { annotations: Some(stack_annotations(writer.stack)), ..manifest })?;
 
     let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
     for evicted in stack.revisions.drain(..excess) {
@@ -109,7 +111,7 @@ fn push(
 }
 
 /// Returns the annotations of an unnamed object that belongs to `stack`.
-fn in_stack(stack: &str) -> Annotations {
+fn stack_annotations(stack: &str) -> Annotations {
     let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
     Annotations { name: String::new(), labels }
 }

@@ -46,8 +46,10 @@ pub fn apply<T: StackFile>(
 ) -> Result<VersionNames, ApiError> {
     let view = writer.tx.view().clone();
     let client = writer.context.client.as_ref();
-    let declared = DeclaredNames::new(declarations.iter().map(|declared| declared.object.name()));
+    let declared_names =
+        DeclaredNames::new(declarations.iter().map(|declared| declared.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
+    // Capturing the current objects is needed only to find the versions that are to be kept.
     let keeps_any = declarations.iter().any(|declared| declared.is_kept);
     let current = if keeps_any { Some(current_manifest(&view, writer.stack)) } else { None };
 
@@ -57,8 +59,8 @@ pub fn apply<T: StackFile>(
             continue;
         }
 
-        let base = object.name();
-        let with_base_name = view.by_name::<T>(base);
+        let base_name = object.name();
+        let with_base_name = view.by_name::<T>(base_name);
         if *external {
             // An object that has become external must no longer be garbage-collected.
             if let Some(stored) = with_base_name {
@@ -70,7 +72,7 @@ pub fn apply<T: StackFile>(
         let versions: Vec<&T> = in_stack
             .iter()
             .copied()
-            .filter(|file| declared.is_version(base, file.name()))
+            .filter(|file| declared_names.is_version(base_name, file.name()))
             .collect();
         writer.managed_files.extend(versions.iter().map(|file| file.id().to_string()));
 
@@ -81,34 +83,35 @@ pub fn apply<T: StackFile>(
         // it.
         candidates.retain(|file| check_readable(client, *file).is_ok());
         if *is_kept {
-            candidates.retain(|file| is_current(current.as_ref(), *file, object));
+            candidates.retain(|file| is_keepable(current.as_ref(), *file, object));
         } else {
             candidates.retain(|file| file.has_same_content(object, *is_digest));
         }
 
         let newest_match = candidates.into_iter().max_by_key(|file| file.created_index());
+        // Reuse the newest matching version if there is one. Otherwise a new version is created,
+        // which needs the data, except for the placeholder of a dry run.
         let (id, name) = match newest_match {
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
                 (stored.id().to_string(), stored.name().to_owned())
             }
-            None if *is_kept => return Err(no_current_version::<T>(base).at(location)),
+            None if *is_kept => return Err(no_current_version::<T>(base_name).at(location)),
             None if *is_digest && phase == Phase::Deploy => {
                 return Err(ApiError::Conflict(format!(
-                    "the data of {} {base} was not uploaded, or a concurrent deployment removed \
-                     it: deploy the stack again",
+                    "the data of {} {base_name} was not uploaded, or a concurrent deployment \
+                     removed it: deploy the stack again",
                     T::NOUN
                 )));
             }
-            None => {
-                create_version(writer, &declared, object).map_err(|error| error.at(location))?
-            }
+            None => create_version(writer, &declared_names, object)
+                .map_err(|error| error.at(location))?,
         };
 
         writer.managed_files.insert(id.clone());
         writer.declared_files.insert(id);
-        selected.insert(base.to_owned(), name);
+        selected.insert(base_name.to_owned(), name);
     }
     Ok(selected)
 }
@@ -132,9 +135,9 @@ fn create_version<T: StackFile>(
     Ok((id, name))
 }
 
-/// Returns whether the stack uses `stored`, and containers would receive it as `declared`
-/// specifies.
-fn is_current<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
+/// Returns whether `stored` can serve a declaration without data: the stack currently uses it, and
+/// it has the declared template driver.
+fn is_keepable<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
     current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id().as_str()))
         && stored.template_driver() == declared.template_driver()
 }

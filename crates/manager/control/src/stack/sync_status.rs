@@ -43,26 +43,28 @@ pub enum Transition<'a> {
 
 /// Applies `transition`. If it invalidates running syncs, `new_id` becomes the sync ID.
 pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &str, now: UnixTime) {
-    let is_request =
+    let requests_sync =
         matches!(transition, Transition::Restart | Transition::Redeploy | Transition::Poll);
-    let invalidates = match transition {
+    let invalidates_syncs = match transition {
         Transition::Restart
         | Transition::Redeploy
         | Transition::Suspend(_)
         | Transition::Applied(..) => true,
-        // A previous leader may still be deploying a commit that the ref no longer points to.
+        // These outcomes conclude a sync without a deployment. A previous leader may still be
+        // deploying an older commit, which must not be applied after this result.
         Transition::Reported(_, SyncOutcome::Rejected | SyncOutcome::Unchanged, _) => true,
         Transition::Poll | Transition::Reported(..) => false,
     };
 
-    if is_request {
+    if requests_sync {
         follow.requests += 1;
     }
-    if invalidates {
+    if invalidates_syncs {
         new_id.clone_into(&mut follow.sync_id);
-        // After a user's request, the next sync deploys its commit even if that was already applied
-        // or rejected. The other invalidating transitions withdraw such a request.
-        follow.redeploy = is_request;
+        // `redeploy` makes the next sync deploy its commit even if that was already applied or
+        // rejected. `Restart` and `Redeploy` set it, and the other invalidating transitions clear
+        // it.
+        follow.redeploy = requests_sync;
     }
 
     let status = follow.status.get_or_insert_default();
@@ -107,14 +109,15 @@ fn record(
             status.applied_at = Some(now.into());
             status.applied_revision = revision;
             let warnings = attempt.warnings.iter().take(MAX_WARNINGS);
-            status.warnings = warnings.map(|text| to_stored(text, MAX_WARNING_BYTES)).collect();
+            status.warnings =
+                warnings.map(|text| escape_and_truncate(text, MAX_WARNING_BYTES)).collect();
             status.failure = None;
             SyncState::Synced
         }
         Transition::Reported(attempt, outcome, error) => {
             let error = SyncError {
                 commit: attempt.commit.clone(),
-                message: to_stored(error, MAX_ERROR_BYTES),
+                message: escape_and_truncate(error, MAX_ERROR_BYTES),
                 occurred_at: Some(now.into()),
             };
             if outcome != SyncOutcome::Started {
@@ -149,7 +152,7 @@ fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, report: SyncE
     }
 }
 
-fn to_stored(text: &str, max_bytes: usize) -> String {
+fn escape_and_truncate(text: &str, max_bytes: usize) -> String {
     let mut text = sanitize::escape_control(text).into_owned();
     sanitize::truncate_middle(&mut text, max_bytes);
     text

@@ -133,14 +133,15 @@ fn replace<T: StackFile>(
     secret_config::validate(&new)?;
 
     let is_digest = false;
-    let (same, stale): (Vec<&T>, Vec<&T>) =
+    let (identical, stale): (Vec<&T>, Vec<&T>) =
         versions.iter().copied().partition(|file| file.has_same_content(&new, is_digest));
     let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id().as_str()).collect();
-    let stale_users = users(before, &stale);
+    let stale_users = services_referencing(before, &stale);
 
-    // A version with the same data is reused if it has the name. So is one that a deployment has
-    // stored as `NAME-2`, provided that the services use it and none uses other data.
-    let existing = same
+    // No new version is needed if one with the same data already has the name. Neither is one
+    // needed if a deployment has stored that data as `NAME-2`, services use that version, and no
+    // service uses a stale one.
+    let existing = identical
         .into_iter()
         .find(|file| file.name() == name || (stale_users.is_empty() && is_deployed(before, *file)));
     let id = existing.map_or(new.id(), |file| file.id()).to_owned();
@@ -181,7 +182,7 @@ fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
 }
 
 /// Returns the services whose spec references one of `ids`, sorted by name.
-fn users<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
+fn services_referencing<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
     let mut services = Vec::new();
     for service in view.all::<Service>() {
         let Some(spec) = &service.spec else { continue };
@@ -249,12 +250,14 @@ fn record_revisions(
         let Some(latest) = revision::latest_manifest(before, stored) else { continue };
 
         let mut writer = StackWriter::new(context, tx, stack);
-        // The request's first ID belongs to the new version, and each stack needs another one.
+        // Index 0 among the request's IDs belongs to the new version. The manifest of each stack
+        // takes one of the following indexes.
         writer.manifest_id = context.nth_new_id(1 + index);
         let declared = latest.file_ids().filter(|id| !stale.contains(id));
         writer.declared_files = declared.map(str::to_owned).collect();
 
-        // The stack still matches its commit if only an external object has changed.
+        // The new revision keeps the Git commit of the previous one if the stack still matches that
+        // commit: it is unmodified, and the replaced data is external to it.
         let current = manifest::capture(before, stack, latest.file_ids());
         let matches_commit = manifest::has_same_specs(latest, &current)
             && !latest.file_ids().any(|id| stale.contains(id));
@@ -284,8 +287,9 @@ fn remove_unused<T: StackFile>(
     current: &str,
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
-    let only_stack = None;
-    let used: BTreeSet<&str> = gc::references(&view, only_stack).chain([current]).collect();
+    // The revisions of all stacks count.
+    let revisions_of = None;
+    let used: BTreeSet<&str> = gc::references(&view, revisions_of).chain([current]).collect();
     let ids = versions.iter().map(|file| file.id());
     for id in ids.filter(|id| !used.contains(id.as_str()) && view.get::<T>(id).is_some()) {
         tx.remove::<T>(id)?;
@@ -305,7 +309,7 @@ fn earlier_response<T: StackFile>(
         None => current_version::<T>(view, reference)?,
     };
 
-    let services = users(view, &[file.id().as_str()].into())
+    let services = services_referencing(view, &[file.id().as_str()].into())
         .into_iter()
         .map(|service| AppliedService {
             id: service.id.clone(),

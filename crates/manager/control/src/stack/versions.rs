@@ -41,12 +41,14 @@ fn checksum(text: &str) -> u32 {
 
 /// Names declared in the Compose files. These are never treated as versions of another name.
 #[derive(Debug)]
-pub struct DeclaredNames<'a>(BTreeSet<&'a str>);
+pub struct DeclaredNames<'a> {
+    names: BTreeSet<&'a str>,
+}
 
 impl<'a> DeclaredNames<'a> {
     /// Collects the declared names of one object kind.
     pub fn new(names: impl Iterator<Item = &'a str>) -> Self {
-        Self(names.collect())
+        Self { names: names.collect() }
     }
 
     /// Returns whether `candidate` is the name of a version of `base`.
@@ -57,7 +59,7 @@ impl<'a> DeclaredNames<'a> {
 
         let number = candidate.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
         let has_version_name = number.is_some_and(|number| version_name(base, number) == candidate);
-        has_version_name && !self.0.contains(candidate)
+        has_version_name && !self.names.contains(candidate)
     }
 
     /// Returns the lowest available version number for `base`. There may be gaps because unused
@@ -66,6 +68,7 @@ impl<'a> DeclaredNames<'a> {
         let mut number = 1;
         loop {
             let name = version_name(base, number);
+            // `is_version` is false if the name is itself declared, such as `key-2` next to `key`.
             if !is_used(&name) && self.is_version(base, &name) {
                 return number;
             }

@@ -21,7 +21,9 @@ type Inputs = (u64, TaskSummary, ServiceCounts);
 
 /// Statuses by service ID, for the committed views of one store. Clones share the same entries.
 #[derive(Clone, Default)]
-pub(crate) struct StatusCache(Arc<Mutex<Entries>>);
+pub(crate) struct StatusCache {
+    entries: Arc<Mutex<Entries>>,
+}
 
 type Entries = HashMap<IdBuf<Service>, (Inputs, ServiceStatus)>;
 
@@ -43,15 +45,16 @@ impl StatusCache {
         }
 
         let inputs = (service.version(), summary, task_counts(view, service));
-        if let Some((cached_inputs, status)) = self.0.lock().get(service.id())
+        if let Some((cached_inputs, status)) = self.entries.lock().get(service.id())
             && *cached_inputs == inputs
         {
             return status.clone();
         }
 
         let status = compute();
-        let mut entries = self.0.lock();
-        // Prune the entries of removed services once they are the majority.
+        let mut entries = self.entries.lock();
+        // With more than twice as many entries as services, most entries belong to removed
+        // services. Pruning only then keeps its amortized cost constant.
         if entries.len() > 2 * view.count::<Service>() {
             entries.retain(|id, _| view.get::<Service>(id).is_some());
         }

@@ -39,8 +39,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
     // The first matching arm decides, so the order is the precedence of the states.
     let (state, reason) = match service.update_state() {
         _ if is_promoting => (State::Progressing, String::new()),
-        // During an update, the failure action of the service determines the outcome of a task
-        // failure.
+        // A failed task does not fail the rollout here, because the service's failure action
+        // decides whether the update continues, pauses or rolls back.
         UpdateState::Updating => (State::Progressing, reason),
         UpdateState::RollbackStarted => (State::RollingBack, reason),
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
@@ -87,21 +87,22 @@ fn is_slot_done(tasks: &[&Task], restart: &RestartPolicy) -> bool {
 
 /// Describes the failure of a slot if the restart policy allows no further task in it.
 fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String> {
-    let last = tasks.first().filter(|last| last.has_failed())?;
-    if !tasks.iter().all(|task| task.is_terminal()) {
+    let newest = tasks.first()?;
+    if !newest.has_failed() || !tasks.iter().all(|task| task.is_terminal()) {
         return None;
     }
 
     if restart.condition() == RestartCondition::None {
-        return Some(format!("{} (restart condition is none)", last.describe_failure()));
+        return Some(format!("{} (restart condition is none)", newest.describe_failure()));
     }
 
-    // The first task is not a restart. A maximum of 0 means that restarts are unlimited.
+    // `tasks` has the original task and one for each restart, so it is longer than the maximum once
+    // all restarts are used up. A maximum of 0 means that restarts are unlimited.
     let attempts = restart.max_attempts;
     if attempts > 0 && tasks.len() as u64 > attempts {
         return Some(format!(
             "{} (not restarted after {attempts} attempts)",
-            last.describe_failure()
+            newest.describe_failure()
         ));
     }
     None

@@ -27,7 +27,7 @@ pub async fn connect(
     }
 
     let view = context.view().await?;
-    // Reading all tasks would block the runtime.
+    // Building the address allocator reads all tasks, which would block the runtime.
     let mut connector = tokio::task::spawn_blocking(move || NetworkConnector::new(&view))
         .await
         .map_err(|error| ApiError::Internal(format!("addresses: {error}")))?;
@@ -77,7 +77,8 @@ pub async fn disconnect(
         let name = network.name();
         let task_name = task.slot_name();
 
-        let attached = task.networks.iter_mut().find(|a| a.network_id == network.id);
+        let attached =
+            task.networks.iter_mut().find(|attachment| attachment.network_id == network.id);
         match attached {
             None => {
                 let message = format!("task {task_name} is not connected to network {name}");

@@ -51,7 +51,8 @@ fn find_service_or_task<'v>(
 /// Returns whether `slot` is the task's slot number or, for a global task, its node's ID or
 /// hostname.
 fn is_in_slot(view: &View, task: &Task, slot: &str) -> bool {
-    if task.slot == 0 {
+    let is_global = task.slot == 0;
+    if is_global {
         task.node_id == slot || owns_hostname(view, task, slot)
     } else {
         slot.parse() == Ok(task.slot)
@@ -61,7 +62,8 @@ fn is_in_slot(view: &View, task: &Task, slot: &str) -> bool {
 /// Returns whether `hostname` refers to the task's node. A node that reports another node's
 /// hostname does not own it.
 fn owns_hostname(view: &View, task: &Task, hostname: &str) -> bool {
-    view.node_of(task).is_some_and(|n| n.hostname() == hostname && !n.has_hostname_conflict())
+    view.node_of(task)
+        .is_some_and(|node| node.hostname() == hostname && !node.has_hostname_conflict())
 }
 
 /// Finds a task by its container name, such as `web.1.ID`.

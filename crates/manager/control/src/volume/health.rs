@@ -6,8 +6,8 @@ use prost_types::Timestamp;
 use swarm_api::time::UnixTime;
 use swarm_api::*;
 
-/// Time after its due time at which a backup or verification that has not started is overdue.
-/// Allows for queuing.
+/// A backup or verification counts as overdue if it has not started this long after it was due. The
+/// delay allows for waiting in the queue.
 const GRACE_PERIOD: Duration = Duration::from_secs(15 * 60);
 
 /// State of the backups, or of the verifications, of a volume.

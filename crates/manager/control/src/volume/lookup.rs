@@ -17,7 +17,7 @@ use super::users::{VolumeUsers, unbound_reason};
 use crate::context::ControlContext;
 use crate::operator;
 
-/// Position of a new volume among the IDs that a request generates.
+/// Position of a new volume among the IDs that a request generates. Position 0 is the operation.
 const VOLUME_ID_INDEX: usize = 1;
 
 /// Returns the name of the volume with this ID or name, which need not exist. Fails if the caller
@@ -54,6 +54,7 @@ pub fn managed_or_adopted(
     reference: &str,
 ) -> Result<Volume, ApiError> {
     let volume = managed_or_new(context, view, reference)?;
+    // Only the store sets `meta`. A new object without a node means that no copy was found.
     let is_stored = volume.meta.is_some();
     if !is_stored && volume.node_id().is_none() {
         return Err(not_found(volume.name()));

@@ -22,39 +22,41 @@ pub async fn start(
     context: &ControlContext,
     request: MoveVolumeRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
-    let id = operation::new_id(context);
-    context.write_idempotent(|tx| start_group(context, tx, &request, &id)).await?;
-    operation::respond(context, &id, &request.volume)
+    let operation_id = operation::new_id(context);
+    context.write_idempotent(|tx| start_group(context, tx, &request, &operation_id)).await?;
+    operation::respond(context, &operation_id, &request.volume)
 }
 
 fn start_group(
     context: &ControlContext,
     tx: &mut Transaction,
     request: &MoveVolumeRequest,
-    id: &str,
+    operation_id: &str,
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
     let now = context.clock.now();
 
     let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
     let name = volume.name().to_owned();
-    let node = view.resolve::<Node>(&request.node)?;
-    if volume.node_id == node.id {
-        let message = format!("volume {name} is already on node {}", node.hostname());
+    let destination = view.resolve::<Node>(&request.node)?;
+    if volume.node_id == destination.id {
+        let message = format!("volume {name} is already on node {}", destination.hostname());
         return Err(ApiError::Conflict(message));
     }
 
     let users = VolumeUsers::new(&view);
     let mut group = vec![volume];
-    for other in companions(&view, &users, &name)? {
-        if other.node_id().is_some_and(|id| id != node.id()) {
-            group.push(lookup::managed(context, &view, &other.id)?);
+    for companion in companions(&view, &users, &name)? {
+        // A companion stays out of the move if it has no copy or is already on the destination. The
+        // lookup checks that the caller may access the others.
+        if companion.node_id().is_some_and(|current_node| current_node != destination.id()) {
+            group.push(lookup::managed(context, &view, &companion.id)?);
         }
     }
 
     let operation = VolumeOperation {
         bandwidth_limit: request.bandwidth_limit,
-        ..operation::new(id, VolumeOperationKind::Move, node.id(), now)
+        ..operation::new(operation_id, VolumeOperationKind::Move, destination.id(), now)
     };
 
     for member in group {
@@ -67,7 +69,7 @@ fn start_group(
 
         let services = users.of(member.name());
         check_source(&view, &member, &services).map_err(|error| error.at(&error_prefix))?;
-        check_destination(node, &services).map_err(|error| error.at(&error_prefix))?;
+        check_destination(destination, &services).map_err(|error| error.at(&error_prefix))?;
         operation::start(tx, member, operation.clone(), now)
             .map_err(|error| error.at(&error_prefix))?;
     }
@@ -142,8 +144,8 @@ pub fn companions<'v>(
     let mut pending = vec![name.to_owned()];
     let mut found = Vec::new();
 
-    while let Some(next) = pending.pop() {
-        for other in used_together(view, users, &next) {
+    while let Some(current) = pending.pop() {
+        for other in used_together(view, users, &current) {
             if let Some(volume) = view.by_name::<Volume>(&other)
                 && seen.insert(other.clone())
             {

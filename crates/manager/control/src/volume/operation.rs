@@ -94,12 +94,16 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
     Err(ApiError::Conflict(format!("volume {} {problem}", volume.name())))
 }
 
-/// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the
-/// operation.
-pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOperationResponse> {
+/// Returns the volumes of an operation, or `None` if no volume has it. The volume with the name or
+/// ID `reference` is listed first.
+pub fn find_response(
+    view: &View,
+    operation_id: &str,
+    reference: &str,
+) -> Option<VolumeOperationResponse> {
     let mut volumes: Vec<Volume> = view
         .all::<Volume>()
-        .filter(|volume| volume.find_operation(id).is_some())
+        .filter(|volume| volume.find_operation(operation_id).is_some())
         .cloned()
         .collect();
     if volumes.is_empty() {
@@ -110,7 +114,7 @@ pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOpe
         let is_requested = volume.id == reference || volume.name() == reference;
         if is_requested { 0 } else { 1 }
     });
-    Some(VolumeOperationResponse { volumes, operation_id: id.to_owned() })
+    Some(VolumeOperationResponse { volumes, operation_id: operation_id.to_owned() })
 }
 
 /// Returns the response for an operation that this request, or an earlier attempt of it, has

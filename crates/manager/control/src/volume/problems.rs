@@ -11,8 +11,8 @@ use swarm_raft_store::View;
 
 use crate::in_use::bound_tasks;
 
-/// Time for which a failed automatic move is reported. A move that is still needed is retried
-/// sooner.
+/// Time for which a failed automatic move is reported. If the move is still needed, it is retried
+/// within this time.
 const FAILED_MOVE_PERIOD: Duration = Duration::from_secs(3600);
 
 pub const VOLUME_UNAVAILABLE: Kind = Kind::new(
@@ -83,7 +83,7 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
     report.add(&VOLUME_BLOCKS_DRAIN, Object::of(volume), cause, remedy);
 }
 
-/// Returns the volume's last move if the managers started it and it failed recently.
+/// Returns the volume's last move or restore if the managers started it and it failed recently.
 fn failed_move(volume: &Volume, now: UnixTime) -> Option<&VolumeOperation> {
     let last = volume.history.iter().rfind(|operation| operation.kind().creates_generation())?;
     let ended_at = last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);

@@ -21,7 +21,7 @@ pub(crate) const FIRST_SLOT: u64 = 1;
 /// each name.
 pub struct VolumeUsers<'v> {
     by_name: BTreeMap<&'v str, Vec<&'v Service>>,
-    /// Services with a template as a volume name, each with the text before the first action.
+    /// Services with a template as a volume name, each with the text before the first `{{`.
     templates: Vec<(&'v str, &'v Service)>,
 }
 
@@ -104,8 +104,9 @@ pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<Stri
         return None;
     }
 
-    // Being read-only is never the reason here, because such a mount is bound too if it is per slot
-    // or the service has one task. Clearing the flag makes the message name the real one.
+    // `unmanaged_reason` would blame a read-only mount for being read-only. But such a mount is
+    // bound like any other if it is per slot or the service has one task, so the flag is cleared to
+    // get the actual reason.
     let mount = claim::find_mount(service, name)?;
     Some(unmanaged_reason(service, &Mount { read_only: false, ..mount.clone() }))
 }

@@ -61,8 +61,8 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
 
     // `stored` may include pending writes that are not committed yet, so also compare it with the
     // committed object.
-    let committed = store.view();
-    let Some(committed) = committed.get::<T>(stored.id()) else { return false };
+    let committed_view = store.view();
+    let Some(committed) = committed_view.get::<T>(stored.id()) else { return false };
     if !committed.has_same_spec(stored) {
         return false;
     }
@@ -78,8 +78,8 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
             if new.id() != stored.id() {
                 continue;
             }
-            // A change without an old object is a creation. The client cannot have read that
-            // object.
+            // A change without an old object created it after `base_version`, so the client cannot
+            // have read this spec.
             let keeps_spec = change.old::<T>().is_some_and(|old| old.has_same_spec(new));
             if !keeps_spec {
                 return false;

@@ -23,8 +23,8 @@ pub trait WriteCheck: Send + Sync + 'static {
     }
 
     /// Adds derived writes, or rejects the transaction. Must be idempotent, because a stack
-    /// deployment calls it twice. The caller is not authorized yet, so an error must not reveal
-    /// anything that `context.client` may not read.
+    /// deployment calls it twice. The writes have not been authorized yet, so an error must not
+    /// reveal anything that `context.client` may not read.
     fn complete(
         &self,
         _context: &ControlContext,

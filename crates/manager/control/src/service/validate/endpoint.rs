@@ -11,7 +11,8 @@ use crate::service::ports;
 
 /// Highest TCP or UDP port number.
 const MAX_PORT: u32 = 65_535;
-/// Maximum idle timeout in seconds. Nodes expire idle connections after this time regardless.
+/// Maximum idle timeout in seconds (five days). Nodes expire idle connections after this time even
+/// if a longer timeout were configured.
 const MAX_IDLE_TIMEOUT_SECS: i64 = 5 * 24 * 3600;
 /// Maximum number of host addresses on which a service publishes one port. Conflict checks compare
 /// these entries pairwise.
@@ -21,7 +22,7 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
 
     let mut published = ports::PublishedPorts::default();
-    let mut tcp_targets = HashMap::new();
+    let mut tcp_ports_per_target = HashMap::new();
     for port in &endpoint.ports {
         check_port(endpoint, port)?;
         if published.conflicts(port).next().is_some() {
@@ -40,21 +41,21 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
 
         published.insert(port);
         if port.protocol() == Protocol::Tcp {
-            *tcp_targets.entry(port.target).or_default() += 1;
+            *tcp_ports_per_target.entry(port.target).or_default() += 1;
         }
     }
 
     for port in endpoint.ports.iter().filter(|port| port.proxy) {
-        check_proxy_protocol(port, &tcp_targets)?;
+        check_proxy_protocol(port, &tcp_ports_per_target)?;
     }
     check_load_balancing(endpoint)
 }
 
 /// Validates a port that uses the PROXY protocol. The header is added per target port, so no other
-/// TCP port may have the same target. `tcp_targets` counts the service's TCP ports by target port.
+/// TCP port of the service may have the same target.
 fn check_proxy_protocol(
     port: &PortConfig,
-    tcp_targets: &HashMap<u32, usize>,
+    tcp_ports_per_target: &HashMap<u32, usize>,
 ) -> Result<(), ApiError> {
     let requirement = if port.protocol() != Protocol::Tcp {
         "must be tcp: the PROXY protocol is connection-oriented"
@@ -62,7 +63,7 @@ fn check_proxy_protocol(
         "must be published with mode ingress or local, not host"
     } else if port.published == 0 {
         "must have a published port, which the PROXY header includes"
-    } else if tcp_targets.get(&port.target) != Some(&1) {
+    } else if tcp_ports_per_target.get(&port.target) != Some(&1) {
         "must be the only one with this target port"
     } else {
         return Ok(());
@@ -79,13 +80,13 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
         )));
     }
 
-    let ingress = port.mode() == PublishMode::Ingress;
-    if ingress && endpoint.mode() == EndpointMode::Dnsrr {
+    let is_ingress = port.mode() == PublishMode::Ingress;
+    if is_ingress && endpoint.mode() == EndpointMode::Dnsrr {
         let message =
             "EndpointSpec: port published with ingress mode can't be used with dnsrr mode";
         return Err(invalid(message));
     }
-    if port.local && !ingress {
+    if port.local && !is_ingress {
         return Err(invalid(
             "EndpointSpec: a port can be published with mode host or local, but not both",
         ));

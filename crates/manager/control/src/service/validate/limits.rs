@@ -33,7 +33,8 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
 }
 
-/// Returns the total number of entries in the lists of a spec.
+/// Returns the total number of entries in the lists of a spec, as a measure of the cost of its
+/// validation. A redirect pattern counts as several entries.
 pub fn count_list_entries(spec: &ServiceSpec) -> usize {
     let entries: usize = list_lengths(spec).into_iter().map(|(_, count)| count).sum();
     entries + count_patterns(spec) * ENTRIES_PER_PATTERN

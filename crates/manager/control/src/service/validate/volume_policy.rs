@@ -55,7 +55,8 @@ fn check_schedules(policy: &BackupPolicy) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Rejects backups of a volume that would not be managed.
+/// Rejects backups of a volume that would not be managed. `mounts` are those with a backup policy.
+/// Each must be a stateful claim, which is what makes its volume a managed one.
 fn check_stateful(spec: &ServiceSpec, mounts: &[&Mount]) -> Result<(), ApiError> {
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
     let claims = spec.task.iter().flat_map(|task| claim::claims(&service, task, FIRST_SLOT));
