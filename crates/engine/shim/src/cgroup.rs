@@ -97,7 +97,8 @@ pub fn supports_swap_limit(cgroup: &str) -> bool {
         return has_control_file(cgroup, "memory.swap.max");
     }
 
-    // Without a memory hierarchy, every memory limit fails later, so swap is not singled out here.
+    // On a host without a memory hierarchy, setting any memory limit fails later with its own
+    // error. Report support in that case, so that the problem is not attributed to swap.
     let memory = Path::new(ROOT).join("memory");
     !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
 }
@@ -140,8 +141,8 @@ fn has_control_file(cgroup: &str, file: &str) -> bool {
     let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
     let is_enabled = enabled.split_whitespace().any(|name| name == controller);
 
-    // The kernel supports the file if the parent has it too. The root cgroup never has such files,
-    // so for its children support is assumed.
+    // The kernel supports the file if the parent has it too. The root cgroup never has files for
+    // limits, so support is assumed if the parent is the root.
     let is_supported = parent.join(file).exists() || parent == Path::new(ROOT);
     is_supported && is_enabled
 }
@@ -216,6 +217,7 @@ pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
 
 /// Returns the number of container processes killed by the OOM killer.
 pub fn oom_kills(cgroup: &str) -> u64 {
+    // cgroup v2 has the count in `memory.events`, and cgroup v1 in `memory.oom_control`.
     directories(cgroup)
         .iter()
         .flat_map(|dir| ["memory.events", "memory.oom_control"].map(|name| dir.join(name)))

@@ -189,6 +189,7 @@ fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
 /// only in the user namespace that set it (capabilities(7)), whereas version 2 applies in every
 /// container.
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
+    // The value starts with a little-endian 32-bit field whose highest byte is the version.
     const VERSION_OFFSET: usize = 3;
     const VERSION_2_SIZE: usize = 20;
     const VERSION_3_SIZE: usize = 24;

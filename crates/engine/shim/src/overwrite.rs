@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Like [`std::fs::write`], but does not empty the file first. ext4 and XFS flush a file that was
-/// emptied when it is closed.
+/// Like [`std::fs::write`], but does not empty the file first. Emptying it would make ext4 and XFS
+/// flush the new content to disk when the file is closed.
 pub fn overwrite(path: &Path, data: impl AsRef<[u8]>) -> io::Result<()> {
     let data = data.as_ref();
     let mut file = File::options().write(true).create(true).truncate(false).open(path)?;

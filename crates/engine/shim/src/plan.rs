@@ -253,7 +253,7 @@ pub struct BindOptions {
     pub create_source: bool,
     /// Whether the submounts of a read-only mount remain writable.
     pub writable_submounts: bool,
-    /// Whether the engine added the mount as a part of another one.
+    /// Whether the engine added this mount as a part of another mount.
     pub is_implicit: bool,
     /// Image that the shim mounts on the source first.
     pub image: Option<MountedImage>,

@@ -95,6 +95,7 @@ pub fn resolve_capabilities(
     let added = normalize_names("CapAdd", add)?;
     let dropped = normalize_names("CapDrop", drop)?;
 
+    // The set to which the individual names apply. Dropping `ALL` takes precedence over adding it.
     let base = if dropped.contains(&ALL) {
         &[]
     } else if added.contains(&ALL) {

@@ -142,8 +142,8 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
     let cgroup = planned_cgroup(arguments)?;
     crate::cgroup::enter_scope(&cgroup)?;
 
-    // Open these before unsharing so that they refer to the host's mounts rather than this
-    // process's copies.
+    // Open the host's mounts before unsharing. Afterwards, the same paths would lead to this
+    // process's copies of them.
     let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
     unshare_mounts()?;

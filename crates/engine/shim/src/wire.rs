@@ -36,9 +36,9 @@ pub enum Request {
     /// along with the stream descriptors: either the terminal, or pipes for stdout, stderr and (if
     /// requested) stdin. The final frame is `Exit`.
     ///
-    /// If the connection closes early, the command receives a hangup, as from a closed terminal. If
-    /// the client sends one more byte, the shim discards further output and the command outlives
-    /// the connection.
+    /// If the connection closes early, the command receives a hangup, as from a closed terminal. To
+    /// detach instead, the client sends any byte after its request. The shim then discards further
+    /// output, and the command outlives the connection.
     Open { command: Command, streams: StreamOptions },
     /// Streams the container's subsequent output. The first frame is `Ok`, along with the
     /// container's stdin descriptor (a pipe or the terminal) if stdin is open. `Output` and
@@ -52,9 +52,9 @@ pub enum Request {
     /// Runs a file operation as a process in the container. Its input and output pipes are passed
     /// as for `Open`.
     Files(FileAction),
-    /// Runs a hook unless one with this name has already been started, and waits for it regardless.
-    /// The hook outlives the connection. The response is an `Output` frame with a [`HookOutcome`]
-    /// as JSON, which the shim also writes to the file `name` in the run directory.
+    /// Runs a hook unless one with this name has already been started. In both cases, waits for the
+    /// hook to finish. The hook outlives the connection. The response is an `Output` frame with a
+    /// [`HookOutcome`] as JSON, which the shim also writes to the file `name` in the run directory.
     Hook { name: String, hook: LifecycleHook },
 }
 

@@ -13,6 +13,7 @@ impl LimitKind {
     /// Returns whether the host supports this kind of limit.
     pub fn is_supported(self) -> bool {
         if is_unified() {
+            // Weights and rate limits both belong to the `io` controller, which this call tests.
             return supports_io_weight();
         }
         self.v1_file(&Path::new(ROOT).join("blkio")).exists()

@@ -83,6 +83,7 @@ pub fn positive_or_max(limit: i64) -> String {
 
 /// As in Docker, the limit for memory plus swap defaults to twice the memory limit.
 fn memory_limits(resources: &Resources) -> MemoryLimits {
+    // A swap setting has no effect without a memory limit.
     let limit_with_swap = resources.memory.map(|limit| {
         let doubled = i64::try_from(limit.saturating_mul(2)).unwrap_or(UNLIMITED);
         resources.memory_swap.unwrap_or(doubled)

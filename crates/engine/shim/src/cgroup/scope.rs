@@ -32,8 +32,8 @@ const UNIT_SUFFIX: &str = ".scope";
 const SHORT_ID_LEN: usize = 12;
 /// Child cgroup of the scope that contains the shim.
 const SHIM_LEAF: &str = "shim";
-/// Units that stop before the scope does, so that the daemon stops containers at shutdown even if
-/// their slice is stopping.
+/// The daemon's units. At shutdown they stop before the scope does, so the daemon can stop its
+/// containers even if their slice is stopping.
 const DAEMON_UNITS: &[&str] = &["swarmd.service", "swarmd-shutdown.service"];
 /// Time for the scope of the container's previous run to disappear before it is stopped.
 const PREVIOUS_SCOPE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,8 +110,8 @@ impl<'a> Scope<'a> {
         is_scope.then_some(Self { path, unit, slice, leaf })
     }
 
-    /// Returns a cgroup in a separate scope. `suffix` starts with a dash and is appended to both
-    /// names.
+    /// Returns a cgroup in a separate scope. `suffix` starts with a dash and is appended to the
+    /// name of the unit and to the name of the container's cgroup.
     pub fn sibling_cgroup(&self, suffix: &str) -> String {
         let stem = self.path.strip_suffix(UNIT_SUFFIX).unwrap_or(self.path);
         format!("{stem}{suffix}{UNIT_SUFFIX}/{CONTAINER_PARENT}/{}{suffix}", self.leaf)
@@ -135,7 +135,9 @@ impl<'a> Scope<'a> {
             .and_then(|()| fs::write(leaf.join(PROCS_FILE), CALLER_PID))
             .with_context(|| format!("failed to join cgroup {}", leaf.display()))?;
 
-        Ok(subtree::prepare(&directory, SHIM_LEAF, CONTAINER_PARENT)?)
+        // The paths are relative to the scope, below which the controllers are enabled.
+        let caller_cgroup = SHIM_LEAF;
+        Ok(subtree::prepare(&directory, caller_cgroup, CONTAINER_PARENT)?)
     }
 
     fn contains_caller(&self) -> bool {

@@ -24,14 +24,19 @@ pub enum SubtreeError {
         "cannot enable controllers in cgroup {group} because it contains processes ({process}): \
          choose a different parent cgroup for containers"
     )]
-    Occupied { group: String, process: String },
+    Occupied {
+        group: String,
+        /// The PID of one of the processes, or a description if they keep changing.
+        process: String,
+    },
     /// The hierarchy could not be read or modified.
     #[error("failed to prepare cgroup {group}: {source}")]
     Io { group: String, source: io::Error },
 }
 
 /// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers
-/// in every cgroup along the path.
+/// in every cgroup along the path. `caller_cgroup` is the calling process's cgroup below `root`,
+/// and the only one whose processes may be moved.
 pub fn prepare(root: &Path, caller_cgroup: &str, parent: &str) -> Result<(), SubtreeError> {
     let caller_cgroup = root.join(caller_cgroup.trim_start_matches('/'));
     let mut group = root.to_owned();
@@ -107,11 +112,15 @@ fn move_to_leaf(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> 
             }
         }
     }
-    Err(occupied_error(group, "new processes keep appearing"))
+
+    // Processes were forked as fast as they were moved, so no single PID can be reported.
+    let description = "new processes keep appearing";
+    Err(occupied_error(group, description))
 }
 
-fn occupied_error(group: &Path, process: &str) -> SubtreeError {
-    SubtreeError::Occupied { group: display_path(group), process: process.to_owned() }
+/// `detail` describes the processes in `group`, usually by the PID of one of them.
+fn occupied_error(group: &Path, detail: &str) -> SubtreeError {
+    SubtreeError::Occupied { group: display_path(group), process: detail.to_owned() }
 }
 
 fn io_error(group: &Path) -> impl FnOnce(io::Error) -> SubtreeError {

@@ -98,8 +98,8 @@ pub fn usage(cgroup: &str) -> Usage {
 /// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not
 /// exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
-    // The mount table is not read, and no file is searched for: both cost more than reading the
-    // statistics.
+    // Build each file's path directly. Listing the hierarchies and searching them for a file, as
+    // `usage` does, costs more than reading the statistics.
     let is_unified = is_unified();
 
     cgroups
@@ -199,12 +199,16 @@ impl CgroupDirs {
     fn throttling(&self) -> Throttling {
         let stat = self.read_table("cpu.stat");
         let value = |name| stat.get(name).copied().unwrap_or(0);
+
+        // Each cgroup version has its own entry for the throttled time. The missing entry reads as
+        // 0, so the maximum is the value that the host reports.
+        let v1_nanos = value("throttled_time");
+        let v2_nanos = value("throttled_usec").saturating_mul(NANOS_PER_MICRO);
+
         Throttling {
             periods: value("nr_periods"),
             throttled_periods: value("nr_throttled"),
-            // Only one entry exists: the first, in nanoseconds, on cgroup v1, and the second on v2.
-            throttled_nanos: value("throttled_time")
-                .max(value("throttled_usec").saturating_mul(NANOS_PER_MICRO)),
+            throttled_nanos: v1_nanos.max(v2_nanos),
         }
     }
 

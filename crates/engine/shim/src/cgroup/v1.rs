@@ -28,28 +28,46 @@ const CONTROLLERS: &[&str] = &[
 const MEMORY_LIMIT: &str = "memory.limit_in_bytes";
 const SWAP_LIMIT: &str = "memory.memsw.limit_in_bytes";
 
-/// A cgroup in each hierarchy, with the controllers of the hierarchy, such as `cpu,cpuacct`.
-pub struct Hierarchies(Vec<(String, PathBuf)>);
+/// A container's cgroup in each hierarchy.
+pub struct Hierarchies {
+    cgroups: Vec<HierarchyCgroup>,
+}
+
+/// The cgroup in one hierarchy.
+struct HierarchyCgroup {
+    /// The controllers of the hierarchy, such as `cpu,cpuacct`.
+    controllers: String,
+    directory: PathBuf,
+}
+
+impl HierarchyCgroup {
+    fn has_controller(&self, controller: &str) -> bool {
+        self.controllers.split(',').any(|name| name == controller)
+    }
+}
 
 impl Hierarchies {
     /// Returns the locations of `cgroup`, which does not have to exist.
     pub fn of(cgroup: &str) -> Self {
-        let mut groups = Vec::new();
+        let mut cgroups = Vec::new();
         for mount in mount_points() {
             let Some(controllers) = mount.file_name().and_then(|name| name.to_str()) else {
                 continue;
             };
             if controllers.split(',').any(|name| CONTROLLERS.contains(&name)) {
-                groups.push((controllers.to_owned(), mount.join(cgroup.trim_start_matches('/'))));
+                cgroups.push(HierarchyCgroup {
+                    controllers: controllers.to_owned(),
+                    directory: mount.join(cgroup.trim_start_matches('/')),
+                });
             }
         }
-        Self(groups)
+        Self { cgroups }
     }
 
     /// Creates the cgroups and their ancestors.
     pub fn create(&self) -> io::Result<()> {
-        for (_, group) in &self.0 {
-            fs::create_dir_all(group)?;
+        for cgroup in &self.cgroups {
+            fs::create_dir_all(&cgroup.directory)?;
         }
 
         if let Some(cpuset) = self.find("cpuset") {
@@ -62,8 +80,8 @@ impl Hierarchies {
     /// Moves the calling thread into the cgroups. Moving any other thread, or a process, waits for
     /// an RCU grace period.
     pub fn enter(&self) -> io::Result<()> {
-        for (_, group) in &self.0 {
-            write(group, super::TASKS_FILE, super::CALLER_PID)?;
+        for cgroup in &self.cgroups {
+            write(&cgroup.directory, super::TASKS_FILE, super::CALLER_PID)?;
         }
         Ok(())
     }
@@ -98,8 +116,8 @@ impl Hierarchies {
         let swap = memory.limit_with_swap;
         match self.set(MEMORY_LIMIT, limit) {
             Ok(()) => self.set(SWAP_LIMIT, swap)?,
-            // The limit must not exceed the limit for memory plus swap, so that one has to be
-            // raised first.
+            // The kernel rejects a memory limit above the current limit for memory plus swap. When
+            // both are raised, they must therefore be written in the opposite order.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && swap.is_some() => {
                 self.set(SWAP_LIMIT, swap)?;
                 self.set(MEMORY_LIMIT, limit)?;
@@ -127,8 +145,8 @@ impl Hierarchies {
     }
 
     fn find(&self, controller: &str) -> Option<&Path> {
-        let entry = self.0.iter().find(|(names, _)| names.split(',').any(|n| n == controller));
-        entry.map(|(_, group)| group.as_path())
+        let cgroup = self.cgroups.iter().find(|cgroup| cgroup.has_controller(controller))?;
+        Some(cgroup.directory.as_path())
     }
 }
 
@@ -168,7 +186,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let quota = dir.path().join("cpu.cfs_quota_us");
         fs::write(&quota, "").unwrap();
-        let groups = Hierarchies(vec![("cpu,cpuacct".to_owned(), dir.path().to_owned())]);
+        let cgroup = HierarchyCgroup {
+            controllers: "cpu,cpuacct".to_owned(),
+            directory: dir.path().to_owned(),
+        };
+        let groups = Hierarchies { cgroups: vec![cgroup] };
         let cpu = CpuLimits { quota: Some(50_000), ..CpuLimits::default() };
         groups.apply(&Limits { cpu, ..Limits::default() }).unwrap();
         assert_eq!(fs::read_to_string(quota).unwrap(), "50000");

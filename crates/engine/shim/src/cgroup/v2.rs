@@ -56,6 +56,7 @@ fn apply_cpu(group: &Path, cpu: &CpuLimits) -> io::Result<()> {
 /// parabola through the minimums (2, 1), the defaults (1024, 100) and the maximums (262144, 10000).
 fn cpu_weight(shares: u64) -> u64 {
     // With x = log2(shares) and y = log10(weight), the points are (1, 0), (10, 2) and (18, 4).
+    // Solving y = (x - 1)(x + a) / b for the last two points gives a = 126 and b = 612.
     let x = (shares.clamp(2, 262_144) as f64).log2();
     let y = (x - 1.0) * (x + 126.0) / 612.0;
     10_f64.powf(y).ceil() as u64

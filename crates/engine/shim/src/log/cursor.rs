@@ -113,7 +113,8 @@ impl Cursor {
         if let Some(next) = next
             && !batch.has_more
         {
-            // A batch belongs to one segment, so the cursor moves on only after an empty one.
+            // A batch belongs to one segment. So the cursor moves to the next segment only once a
+            // read of the current one has returned no lines.
             if batch.lines.is_empty() {
                 *self = Self::new(Position::start_of(next));
             }
@@ -134,7 +135,8 @@ impl Cursor {
             },
         };
 
-        // Users truncate `LogPath` to clear a log.
+        // A user may truncate the log file, which `docker inspect` shows as `LogPath`, to clear it.
+        // If the file has shrunk, read it from its start.
         if file.metadata()?.len() < position.offset {
             position.offset = 0;
         }

@@ -16,8 +16,9 @@ use serde::Deserialize;
 
 use super::{Ending, LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, Record};
 
-/// Upper bound for the size of a record. Escaping expands a byte to at most six, and `raw` adds
-/// two.
+/// Upper bound for the size of a record. Each input byte takes at most 8 bytes: six when escaped as
+/// `\u00XX`, and two hexadecimal digits in `raw`. The field names, the stream and the time fit in
+/// the remaining 256 bytes.
 const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
 /// Number of bytes that are first searched for the start of a record.
 const INITIAL_WINDOW: u64 = 512;

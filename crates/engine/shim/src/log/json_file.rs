@@ -49,12 +49,12 @@ pub(super) fn link(segment: &Path, path: &Path) -> io::Result<()> {
     fs::hard_link(segment, path)
 }
 
-/// Renames `path` to `path.1`, `path.1` to `path.2` and so on. The file after `path.{count}` is
-/// deleted.
+/// Renames `path` to `path.1`, `path.1` to `path.2` and so on, up to `path.{count}`. The previous
+/// `path.{count}` is deleted.
 pub(super) fn rotate(path: &Path, count: usize) {
     // Users delete these files to free disk space, so any of them may be missing. Other errors must
-    // not stop logging either. They cost a log shipper one rotated file, but not the engine's
-    // readers, which open the segments.
+    // not stop logging either. After a failed rename, a log shipper misses one rotated file. The
+    // engine's readers are not affected, because they open the segments.
     let _ = fs::remove_file(rotated_path(path, count));
     for number in (0..count).rev() {
         let _ = fs::rename(rotated_path(path, number), rotated_path(path, number + 1));

@@ -15,8 +15,8 @@ use super::{Ending, LogStream, Segment};
 
 /// Interval between disk space checks, in nanoseconds.
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
-/// Size at which buffered records are written. A record is much larger than a short line, so the
-/// records of one read would not fit in the shim's memory.
+/// Size at which buffered records are written. The JSON record of a short line is many times larger
+/// than the line, so buffering all records of one read would take too much of the shim's memory.
 const BUFFER_SIZE: usize = 32 << 10;
 
 /// Appends records and rotates segments according to the size and count limits.
@@ -91,6 +91,8 @@ impl Writer {
             return;
         }
 
+        // Both steps must happen between batches: buffered records belong to the current segment,
+        // and the notice about dropped output is written separately.
         if self.buffer.is_empty() && self.segment_size >= self.max_size {
             self.rotate();
         }
@@ -121,6 +123,8 @@ impl Writer {
         self.buffered_records = 0;
         self.buffered_output = 0;
         self.buffer.clear();
+        // One large record can grow the buffer far beyond its usual size. Release that memory, but
+        // keep enough for a batch, which ends only after it has reached `BUFFER_SIZE`.
         self.buffer.shrink_to(2 * BUFFER_SIZE);
         is_written
     }
@@ -161,8 +165,8 @@ impl Writer {
             return true;
         }
 
-        // Remove the incomplete record. The file is shorter than expected if a user has truncated
-        // it.
+        // The failed write may have left part of a record, so restore the previous size. If a user
+        // has truncated the file, it is already shorter and must not be extended.
         if file.metadata().is_ok_and(|metadata| metadata.len() > self.segment_size) {
             let _ = file.set_len(self.segment_size);
         }

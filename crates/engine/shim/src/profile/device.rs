@@ -122,6 +122,8 @@ pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     let host = host_node(&device.source);
     let host = host.as_ref();
 
+    // Without a host device, the node is accessible to all users and owned by root. Only the
+    // permission bits of the mode are kept, not the file type.
     let mode = requested.mode.or(host.map(|node| node.mode)).unwrap_or(0o666);
     Some(DeviceNode {
         kind: requested.kind.or(host.map(|node| node.kind))?,

@@ -83,7 +83,8 @@ pub const BY_CAPABILITY: &[(&str, &str)] = &[
 /// Namespace flags of `clone(2)`: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET.
 const CLONE_NAMESPACES: u64 = 0x7E02_0000;
 
-/// Allowed `personality(2)` execution domains, plus the query value.
+/// Allowed arguments of `personality(2)`: `PER_LINUX`, `PER_LINUX32`, each of them with `UNAME26`,
+/// and the value that only queries the current setting.
 const PERSONALITIES: &[u64] = &[0x0, 0x0008, 0x0002_0000, 0x0002_0008, 0xffff_ffff];
 
 /// Allowed socket address families as (mask, value) pairs. Excludes 38 (`AF_ALG`, the kernel crypto

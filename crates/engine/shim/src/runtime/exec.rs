@@ -1,9 +1,10 @@
 //! Executes an additional command in a running container.
 //!
 //! A child of the shim, the *helper*, joins the container's cgroup and namespaces and applies the
-//! same confinement as the main process. Joining a PID namespace affects only later children, so it
-//! forks again and reports the PID of this *exec process* on a pipe. The exec process executes the
-//! command. When the helper exits, it is reparented to the shim, which reports its exit status.
+//! same confinement as the main process. Joining a PID namespace affects only later children, so
+//! the helper forks again and reports the PID of its child on a pipe. That child, the *exec
+//! process*, executes the command. When the helper exits, the exec process is reparented to the
+//! shim, which can then wait for its exit status.
 
 use std::fs::File;
 use std::io::Read;
@@ -49,7 +50,8 @@ const STATUS_FD: RawFd = 3;
 const PID_FD: RawFd = 4;
 /// Descriptor of the socket used to register the seccomp listener.
 const NOTIFIER_FD: RawFd = 5;
-/// Number of descriptors that the helper keeps: the standard streams and the three above.
+/// Number of descriptors that the helper keeps: the standard streams, [`STATUS_FD`], [`PID_FD`] and
+/// [`NOTIFIER_FD`].
 const KEPT_DESCRIPTORS: usize = 6;
 
 /// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a
@@ -83,29 +85,29 @@ pub enum ExecKind<'a> {
     Files(&'a FileAction),
 }
 
-/// Spawns a command and returns once its process exists. If `streams` is `None`, stdout and stderr
+/// Spawns a command and returns once its process exists. If `options` is `None`, stdout and stderr
 /// share one pipe.
 pub fn spawn(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
-    streams: Option<StreamOptions>,
+    options: Option<StreamOptions>,
 ) -> Result<SpawnedExec, Failure> {
-    let terminal_size = streams.and_then(|streams| streams.terminal);
+    let terminal_size = options.and_then(|options| options.terminal);
     if terminal_size.is_some() {
         let (child_stdio, socket) = stdio::terminal_socket()?;
         let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
-        let Some(streams) = receive_terminal(&socket) else {
+        let Some(parent_stdio) = receive_terminal(&socket) else {
             let _ = kill(pid, Signal::SIGKILL);
             return Err(failure("failed to receive the exec terminal"));
         };
-        return Ok(SpawnedExec { pid, status_pipe, streams });
+        return Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio });
     }
 
-    let with_input = streams.is_some_and(|streams| streams.stdin);
-    let separate_stderr = streams.is_some();
-    let (child_stdio, streams) = pipes(with_input, separate_stderr)?;
+    let with_input = options.is_some_and(|options| options.stdin);
+    let separate_stderr = options.is_some();
+    let (child_stdio, parent_stdio) = pipes(with_input, separate_stderr)?;
     let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
-    Ok(SpawnedExec { pid, status_pipe, streams })
+    Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio })
 }
 
 /// Starts the command and returns its PID and status pipe.
@@ -172,7 +174,8 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
-            // The helper needs no other descriptor, so the status pipe fills all positions.
+            // `join_container` expects one descriptor for each number that it assigns. This helper
+            // only writes to `STATUS_FD`, so the status pipe also stands in for the other five.
             let fds = [&status_write; KEPT_DESCRIPTORS];
             if let Err(err) = join_container(target, Privileges::Container, fds) {
                 exit_with_failure(status_write.as_raw_fd(), &err);
@@ -188,7 +191,8 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     };
     drop(status_write);
 
-    // On a timeout, the error is reported when the command starts.
+    // After a timeout the pipe is empty, so the check passes. An unknown user is then reported
+    // when the command starts.
     let _ = poll(&mut [PollFd::new(status.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
     let _ = kill(helper, Signal::SIGKILL);
     match serde_json::from_str(&read_available(status)) {
@@ -246,6 +250,7 @@ fn join_container(
 
     if plan.id_map.is_some() {
         // Allow the container's root user to open /dev/stdout and change its owner.
+        // The container's root user has UID 0 and GID 0 in its namespace.
         let (uid, gid) = plan.to_host_owner(0, 0);
         let [stdin, stdout, stderr, ..] = fds;
         for stream in [stdin, stdout, stderr] {
@@ -285,20 +290,22 @@ fn exec_command(
     terminal_size: Option<TerminalSize>,
     confinement: &Confinement,
 ) -> ! {
-    // The terminal is owned by the user that opens it. In a user namespace, the container's root
-    // can change its owner, but this process, which is still host root, cannot.
+    // The terminal is owned by the user that opens it, so open it as the container's root user. In
+    // a user namespace, only that owner lets `confine` hand the terminal to the command's user.
     if let Some(size) = terminal_size {
         let root_uid = 0;
         or_exit(terminal::allocate(size, root_uid));
     }
     let has_terminal = terminal_size.is_some();
 
-    // A custom profile may deny fork, so it is loaded after forking. However, if container
-    // processes can use ptrace, the new process must be confined from the start.
+    // The process is confined exactly once, normally before the fork. A custom profile may deny
+    // fork, so with one the exec process confines itself after the fork. The exception is a
+    // container whose processes can use ptrace: they could attach to the exec process while it is
+    // still unconfined.
     let can_ptrace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
     let has_custom_profile = matches!(plan.seccomp, SeccompFilter::Custom(_));
     let confine_before_fork = can_ptrace || !has_custom_profile;
-    let early_path = if confine_before_fork {
+    let executable_if_confined = if confine_before_fork {
         Some(or_exit(confine(plan, command, has_terminal, confinement)))
     } else {
         None
@@ -309,11 +316,11 @@ fn exec_command(
         let _ = terminal::set_controlling();
     }
 
-    let path = match early_path {
-        Some(path) => path,
+    let executable = match executable_if_confined {
+        Some(executable) => executable,
         None => or_exit(confine(plan, command, has_terminal, confinement)),
     };
-    exit_with_failure(STATUS_FD, &execute(&path, &command.args))
+    exit_with_failure(STATUS_FD, &execute(&executable, &command.args))
 }
 
 /// Unwraps `result`, or reports the failure on [`STATUS_FD`] and exits.

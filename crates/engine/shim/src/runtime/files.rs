@@ -34,7 +34,7 @@ const MAX_SYMLINKS: usize = 40;
 /// File action that is ready to run in a confined process.
 pub struct ConfinedAction<'a> {
     action: &'a FileAction,
-    /// Keeps the detached root mount of an export alive.
+    /// Keeps the mount from [`enter_bare_root`] alive during an export.
     _bare_root: Option<OwnedFd>,
 }
 
@@ -154,8 +154,8 @@ fn enter_bare_root() -> Option<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let root = open_tree(CWD, "/", flags).ok();
 
-    // The kernel denies the copy if submounts are locked. Files hidden by volumes are then missing
-    // from the export.
+    // The kernel refuses to copy the mount alone if its submounts are locked. The export then reads
+    // the ordinary root, and lacks the files that volumes hide.
     let has_entered = root.as_ref().is_some_and(|root| fchdir(root).is_ok());
     if !has_entered {
         let _ = std::env::set_current_dir("/");

@@ -170,8 +170,9 @@ impl Confinement {
         let mask = capabilities::to_mask(&self.capabilities);
         capabilities::restrict_bounding_set(mask);
 
-        // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it
-        // last so that the filter does not have to allow the intermediate system calls.
+        // Loading a filter requires either `CAP_SYS_ADMIN` or `no_new_privileges`. Without
+        // `no_new_privileges`, it must be loaded before the capabilities are dropped. Otherwise it
+        // is loaded last, so that it does not have to allow the calls that change the user.
         if !self.no_new_privileges {
             self.load_filter()?;
         }
@@ -223,8 +224,9 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
         return Ok(());
     }
 
-    // Either no listener is needed, or the attempt above failed because an inherited filter already
-    // has one, which the kernel allows only once. The intercepted system calls then fail.
+    // Either no listener is needed, or creating it failed. The kernel allows only one listener per
+    // process, and an inherited filter may already have it. Without a listener, the system calls
+    // that the filter forwards to the shim fail.
     let no_flags = 0;
     if load(no_flags) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

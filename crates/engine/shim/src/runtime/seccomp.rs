@@ -70,8 +70,9 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
 }
 
 /// Compiles the default profile. libseccomp's program has one comparison per system call, which
-/// makes it slow to load. So it is only used to find the ranges of calls that are always allowed.
-/// The result tests those ranges first, followed by a second program with the conditional rules.
+/// makes it slow to load. That program is therefore only used to find the ranges of calls that are
+/// always allowed. The result tests those ranges, and then runs a second, much shorter program from
+/// libseccomp that has only the conditional rules.
 fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
     let (mut rules, clone3_returns_enosys) = allow_rules(caps);
     let complete = compile_rules(&rules, clone3_returns_enosys)?;

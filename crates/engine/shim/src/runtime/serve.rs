@@ -43,7 +43,7 @@ pub use seccomp_notifier::SeccompNotifier;
 
 /// Added to the signal number to form the exit code of a killed process, as in a shell.
 const SIGNAL_EXIT_OFFSET: i32 = 128;
-/// Index of stdout in a pair of outputs. The other one is stderr.
+/// Index of stdout in a pair of outputs. Stderr has index 1.
 const STDOUT_INDEX: usize = 0;
 
 /// Read buffer size in bytes. Matches the default pipe capacity.
@@ -55,8 +55,8 @@ const TERMINAL_DRAIN_READS: usize = 64;
 /// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Delay before code pages are released, so that the release neither competes with an operation nor
-/// precedes the next one.
+/// Delay between an operation and the release of its code pages. An immediate release would compete
+/// with the operation's last steps, and a request that follows at once would reload the pages.
 const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// Error reported for a container that was killed because its lease expired.
@@ -179,7 +179,8 @@ impl Server {
         let ready = self.poll_events(listener, signals)?;
         for (source, events) in ready {
             match source {
-                // The signals only end the poll. `reap` finds the processes that have exited.
+                // A `SIGCHLD` only has to wake the loop, so discard it. The call of `reap` below
+                // finds the processes that have exited.
                 PollSource::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
                 PollSource::Listener => self.accept(listener),
                 PollSource::Output(index) => self.read_output(index),

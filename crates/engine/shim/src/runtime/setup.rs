@@ -109,8 +109,8 @@ fn try_create(
     // cannot change its limits.
     let cgroup = Cgroup::create(&plan).context("failed to apply cgroup limits")?;
 
-    // The steps above run while the engine creates the network. The engine closes stdin only when
-    // the network is ready, so reading the secrets also waits for that.
+    // The engine creates the network while this process mounts the image and creates the cgroup. It
+    // closes stdin only when the network is ready, so reading the secrets also waits for that.
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets =
         secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
@@ -160,8 +160,8 @@ fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     Some(file)
 }
 
-/// Changes the owner of the standard streams to the container's user, which may then pass them on
-/// with chown(2).
+/// Changes the owner of the standard streams to the container's user, so that the command may
+/// itself call chown(2) on them.
 fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
     let (uid, gid) = plan.to_host_owner(user.uid, user.gid);
     // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not

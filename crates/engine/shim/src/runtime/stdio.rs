@@ -31,8 +31,8 @@ pub fn pipes(
     with_input: bool,
     separate_stderr: bool,
 ) -> Result<(ChildStdio, ParentStdio), OperationError> {
-    // Use a pipe even without input: the host's /dev/null must not leak into a container, and the
-    // container's is untrusted.
+    // Use a pipe even without input. The host's `/dev/null` must not leak into a container, and the
+    // container could have replaced its own `/dev/null`.
     let (stdin, input) = input_pipe()?;
     let (output, stdout) = output_pipe()?;
     let (errors, stderr) = if separate_stderr {

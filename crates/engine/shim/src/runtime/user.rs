@@ -127,6 +127,7 @@ pub fn resolve(
         Some((name, group)) => (name, Some(group)),
         None => (user, None),
     };
+    // An empty name selects root, which has UID 0.
     let name = if name.is_empty() { "0" } else { name };
 
     let account = find_account(&passwd, name)?;

@@ -51,8 +51,10 @@ enum UsernsError {
 /// A container's user namespace.
 pub struct UserNamespace {
     namespace: OwnedFd,
-    /// Host UID and GID of the container's root user.
-    root: (u32, u32),
+    /// Host UID of the container's root user.
+    root_uid: u32,
+    /// Host GID of the container's root user.
+    root_gid: u32,
 }
 
 impl UserNamespace {
@@ -61,7 +63,8 @@ impl UserNamespace {
     pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
         let Some(map) = &plan.id_map else { return Ok(None) };
         let namespace = open_owning_userns(&plan.network).map_err(userns_failure)?;
-        let userns = Self { namespace, root: plan.to_host_owner(0, 0) };
+        let (root_uid, root_gid) = plan.to_host_owner(0, 0);
+        let userns = Self { namespace, root_uid, root_gid };
         userns.check_mounts(plan, map).map_err(userns_failure)?;
         Ok(Some(userns))
     }
@@ -79,8 +82,9 @@ impl UserNamespace {
             map.check(&subject, meta.uid(), &[meta.gid()])?;
 
             // Creating the mount is the test. It is dropped without being attached.
-            let mapped = Attributes { user_namespace: Some(namespace), ..Attributes::default() };
-            DetachedMount::open(source, *recursive, mapped).with_context(|| {
+            let attributes =
+                Attributes { user_namespace: Some(namespace), ..Attributes::default() };
+            DetachedMount::open(source, *recursive, attributes).with_context(|| {
                 format!("filesystem of {} does not support ID-mapped mounts", source.display())
             })?;
         }
@@ -118,15 +122,16 @@ impl UserNamespace {
             _ => (volume, target.to_owned()),
         };
 
-        let mapped = fs::create_dir_all(target).and_then(|()| {
+        let mount_result = fs::create_dir_all(target).and_then(|()| {
             let user_namespace = self.idmap_fd(dir);
-            let mapped = Attributes { private: true, user_namespace, ..Attributes::default() };
+            let attributes = Attributes { private: true, user_namespace, ..Attributes::default() };
             // The data directory may be a mount point, so a clone of its parent needs submounts.
             let recursive = dir != volume;
-            let tree = DetachedMount::open(dir, recursive, mapped)?;
+            let tree = DetachedMount::open(dir, recursive, attributes)?;
             tree.attach(File::open(target)?.as_fd())
         });
-        mapped.with_context(|| format!("failed to create ID-mapped mount of {}", dir.display()))?;
+        mount_result
+            .with_context(|| format!("failed to create ID-mapped mount of {}", dir.display()))?;
 
         let result = f(&mapped_volume);
         let _ = umount2(target, MntFlags::MNT_DETACH);
@@ -137,19 +142,18 @@ impl UserNamespace {
     /// the container's root user.
     pub fn set_fs_ids_to_root(&self) -> Result<(), OperationError> {
         const OPERATION: &str = "failed to set filesystem IDs to container root";
-        let (uid, gid) = self.root;
 
         // Changing the filesystem UID would otherwise drop the capabilities for file access.
         set_securebits(SECBIT_NO_SETUID_FIXUP).context(OPERATION)?;
-        setfsgid(Gid::from_raw(gid));
-        setfsuid(Uid::from_raw(uid));
+        setfsgid(Gid::from_raw(self.root_gid));
+        setfsuid(Uid::from_raw(self.root_uid));
         set_securebits(NO_SECUREBITS).context(OPERATION)
     }
 
     /// Prepares the main process to enter the namespace as `user`.
     pub fn prepare_entry(&self, plan: &Plan, user: &User) -> UsernsEntry {
-        let unshare_mounts = plan.capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
-        UsernsEntry { namespace: self.namespace.as_raw_fd(), user: user.clone(), unshare_mounts }
+        let has_sys_admin = plan.capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
+        UsernsEntry { namespace: self.namespace.as_raw_fd(), user: user.clone(), has_sys_admin }
     }
 }
 
@@ -180,7 +184,8 @@ fn open_owning_userns(network: &NetworkMode) -> Result<OwnedFd, UsernsError> {
     owner.ok_or(UsernsError::OwnedByHost)
 }
 
-/// Opens the user namespace that owns the namespace at `path`, unless it is that of this process.
+/// Opens the user namespace that owns the namespace at `path`. Returns `None` if the owner is the
+/// user namespace of this process.
 fn open_foreign_owner(path: &Path) -> io::Result<Option<OwnedFd>> {
     let namespace = File::open(path)?;
     // SAFETY: the request takes no argument. The returned descriptor is checked and has no other
@@ -201,9 +206,8 @@ fn open_foreign_owner(path: &Path) -> io::Result<Option<OwnedFd>> {
 pub struct UsernsEntry {
     namespace: RawFd,
     user: User,
-    /// Whether to also create a mount namespace owned by the container's root user, which is
-    /// required for mounting.
-    unshare_mounts: bool,
+    /// Whether the container has `CAP_SYS_ADMIN`.
+    has_sys_admin: bool,
 }
 
 impl AsRawFd for UsernsEntry {
@@ -223,7 +227,10 @@ impl UsernsEntry {
         let namespace = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.namespace) };
         setns(namespace, CloneFlags::CLONE_NEWUSER).context(OPERATION)?;
 
-        if self.unshare_mounts {
+        // `CAP_SYS_ADMIN` applies only to namespaces that the container's user namespace owns, and
+        // the current ones were created by host root. New mount and UTS namespaces let the
+        // container mount filesystems and change its host name.
+        if self.has_sys_admin {
             unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS).context(OPERATION)?;
         }
         Ok(())

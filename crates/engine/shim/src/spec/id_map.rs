@@ -29,7 +29,8 @@ pub struct IdMap {
 impl IdMap {
     /// Maps only IDs 0 to 65,535, to the host IDs starting at `base`.
     pub fn single_range(base: u32) -> Self {
-        let lines = vec![[0, base, 1 << 16]];
+        let id_count = 1 << 16;
+        let lines = vec![[0, base, id_count]];
         Self { uids: lines.clone(), gids: lines }
     }
 

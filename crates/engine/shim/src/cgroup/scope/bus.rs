@@ -12,7 +12,7 @@ use super::message::{Encoder, Message, Value};
 const SOCKET: &str = "/run/systemd/private";
 /// Maximum time for a call and its job. systemd does not respond while it reloads.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Authenticates as UID 0, whose decimal digit is encoded in hexadecimal.
+/// Authenticates as root. `30` is the hexadecimal ASCII code of the UID `0`.
 const HANDSHAKE: &[u8] = b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n";
 const MAX_HANDSHAKE_RESPONSE_LEN: u64 = 512;
 const UNIT_EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
@@ -94,8 +94,8 @@ fn connect() -> Result<BufReader<UnixStream>, BusError> {
     Ok(reader)
 }
 
-/// Sends a call that queues a job and waits for the job. systemd sends all signals to private
-/// connections.
+/// Sends a call that queues a job and waits for the job. No subscription is needed, because systemd
+/// sends all signals to private connections.
 fn run_job(call: &[u8]) -> Result<(), BusError> {
     let deadline = Instant::now() + CALL_TIMEOUT;
     let mut connection = connect()?;

@@ -49,44 +49,47 @@ pub enum Value<'a> {
 
 /// Encodes values. Each value is aligned to its size, and each struct to 8 bytes.
 #[derive(Default)]
-pub struct Encoder(Vec<u8>);
+pub struct Encoder {
+    bytes: Vec<u8>,
+}
 
 impl Encoder {
     fn align(&mut self, alignment: usize) {
-        self.0.resize(self.0.len().next_multiple_of(alignment), 0);
+        self.bytes.resize(self.bytes.len().next_multiple_of(alignment), 0);
     }
 
     fn u32(&mut self, value: u32) {
-        self.align(4);
-        self.0.extend(value.to_ne_bytes());
+        self.align(size_of::<u32>());
+        self.bytes.extend(value.to_ne_bytes());
     }
 
     /// Appends a string or an object path.
     pub fn string(&mut self, text: &str) {
         self.u32(length(text.len()));
-        self.0.extend(text.bytes().chain([0]));
+        self.bytes.extend(text.bytes().chain([0]));
     }
 
     fn signature(&mut self, text: &str) {
-        self.0.push(u8::try_from(text.len()).unwrap_or(u8::MAX));
-        self.0.extend(text.bytes().chain([0]));
+        self.bytes.push(u8::try_from(text.len()).unwrap_or(u8::MAX));
+        self.bytes.extend(text.bytes().chain([0]));
     }
 
     fn array(&mut self, alignment: usize, elements: impl FnOnce(&mut Self)) {
         // The length precedes the elements, so it is filled in afterwards. It excludes the padding.
         self.u32(0);
-        let length_end = self.0.len();
+        let length_end = self.bytes.len();
 
         self.align(alignment);
-        let start = self.0.len();
+        let start = self.bytes.len();
         elements(self);
 
-        let size = length(self.0.len() - start);
-        self.0[length_end - 4..length_end].copy_from_slice(&size.to_ne_bytes());
+        let size = length(self.bytes.len() - start);
+        let length_start = length_end - size_of::<u32>();
+        self.bytes[length_start..length_end].copy_from_slice(&size.to_ne_bytes());
     }
 
-    /// Appends an array of type `a(sv)`. An empty one is also a valid array of any other struct
-    /// type.
+    /// Appends an array of type `a(sv)`. An empty array has the same encoding for every struct
+    /// type, so this method can also append an empty array of other structs.
     pub fn properties(&mut self, properties: &[(&str, Value<'_>)]) {
         self.array(STRUCT_ALIGNMENT, |encoder| {
             for (name, value) in properties {
@@ -105,8 +108,8 @@ impl Encoder {
             }
             Value::U64(number) => {
                 self.signature("t");
-                self.align(8);
-                self.0.extend(number.to_ne_bytes());
+                self.align(size_of::<u64>());
+                self.bytes.extend(number.to_ne_bytes());
             }
             Value::String(text) => {
                 self.signature("s");
@@ -134,8 +137,9 @@ impl Encoder {
     /// Returns a call of a method of systemd's manager object, with the encoded values as its
     /// arguments.
     pub fn into_call(self, method: &str, signature: &str) -> Vec<u8> {
-        let Self(body) = self;
-        let mut message = Self(vec![NATIVE_ENDIAN, METHOD_CALL, NO_FLAGS, PROTOCOL_VERSION]);
+        let body = self.bytes;
+        let mut message =
+            Self { bytes: vec![NATIVE_ENDIAN, METHOD_CALL, NO_FLAGS, PROTOCOL_VERSION] };
         message.u32(length(body.len()));
         message.u32(CALL_SERIAL);
 
@@ -149,15 +153,15 @@ impl Encoder {
                 (FIELD_SIGNATURE, "g", signature),
             ] {
                 encoder.align(STRUCT_ALIGNMENT);
-                encoder.0.push(code);
+                encoder.bytes.push(code);
                 encoder.signature(kind);
                 if kind == "g" { encoder.signature(text) } else { encoder.string(text) }
             }
         });
 
         message.align(STRUCT_ALIGNMENT);
-        message.0.extend(body);
-        message.0
+        message.bytes.extend(body);
+        message.bytes
     }
 }
 
@@ -309,7 +313,7 @@ mod tests {
             b"\x01\0\0\0A\0\x01t\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0",
             b"\x01\0\0\0B\0\x02au\0\0\0\x04\0\0\0\x09\0\0\0",
         ];
-        assert_eq!(encoder.0, expected.concat());
+        assert_eq!(encoder.bytes, expected.concat());
     }
 
     #[test]

@@ -5,7 +5,8 @@ const SUFFIX: &str = ".slice";
 const ROOT: &str = "-";
 /// Maximum length of a unit name.
 const MAX_NAME_LEN: usize = 255;
-/// Prefixes of control files. systemd prepends `_` to a cgroup name that could conflict with one.
+/// Prefixes of control files. systemd prepends `_` to the name of a cgroup that could be mistaken
+/// for a control file.
 const RESERVED_NAMES: &[&str] = &[
     "bpf-devices",
     "bpf-firewall",
@@ -48,8 +49,10 @@ impl Slice {
     /// Returns the slice whose cgroup is `path`.
     pub fn from_path(path: &str) -> Option<Self> {
         let Some((_, name)) = path.rsplit_once('/') else {
+            // The path of the root slice is empty.
             return Some(Self { stem: ROOT.to_owned() });
         };
+        // Remove the escape character; see `needs_escape`.
         Self::parse(name.strip_prefix('_').unwrap_or(name))
     }
 

@@ -73,6 +73,7 @@ impl<W: Write> Packer<W> {
         } else {
             header.set_size(metadata.len());
             // The file may change its length while it is read, but the entry must match its header.
+            // So the data is truncated, or padded with zeros, to the length in the header.
             let data = inode.open()?.take(metadata.len()).chain(io::repeat(0)).take(metadata.len());
             self.append(header, name, data)
         }

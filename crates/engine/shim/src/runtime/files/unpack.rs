@@ -22,7 +22,10 @@ pub fn unpack(
 ) -> io::Result<()> {
     check_destination(directory)?;
     let owner = match &options.owner {
-        Some(owner) => Some(user::resolve(&CurrentRoot, owner, &[]).map_err(io::Error::other)?),
+        Some(owner) => {
+            let extra_groups = [];
+            Some(user::resolve(&CurrentRoot, owner, &extra_groups).map_err(io::Error::other)?)
+        }
         None => None,
     };
 
@@ -46,6 +49,7 @@ pub fn unpack(
         }
     }
 
+    // In descending order of paths, each directory precedes its parent.
     directories.sort_by(|(a, _), (b, _)| b.cmp(a));
     for (path, entry) in directories {
         extract(entry, directory, &path, owner.as_ref())?;
@@ -94,8 +98,8 @@ fn check_destination(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let is_root = metadata.dev() == fs::metadata("/")?.dev();
-    let mount = if is_root { "container rootfs" } else { "mounted volume" };
+    let is_on_rootfs = metadata.dev() == fs::metadata("/")?.dev();
+    let mount = if is_on_rootfs { "container rootfs" } else { "mounted volume" };
     Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, format!("{mount} is marked read-only")))
 }
 

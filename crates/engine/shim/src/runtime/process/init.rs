@@ -22,8 +22,8 @@ const INIT_COMMAND_LINE: &[u8] = b"init";
 /// Offset added to the signal number to form the exit code of a killed process, following the shell
 /// convention.
 const SIGNAL_EXIT_OFFSET: i32 = 128;
-/// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is
-/// `arg_end`.
+/// Index of `arg_start` among the fields of `/proc/self/stat` that follow the process name. It is
+/// field 48 in proc_pid_stat(5), where those fields start at 3. The next field is `arg_end`.
 const ARG_START_FIELD: usize = 45;
 
 /// A pipe on which the command waits until init has released the resources of the setup.

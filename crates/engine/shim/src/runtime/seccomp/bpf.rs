@@ -68,6 +68,7 @@ pub fn tables() -> &'static [(u32, u32)] {
 /// Parses an array of `struct sock_filter`.
 pub fn decode(bytes: &[u8]) -> Vec<Instruction> {
     let mut program = Vec::new();
+    // Each instruction has 8 bytes: a 16-bit opcode, two jump offsets and a 32-bit operand.
     for &[c0, c1, if_true, if_false, v0, v1, v2, v3] in bytes.as_chunks::<8>().0 {
         let code = u16::from_ne_bytes([c0, c1]);
         let value = u32::from_ne_bytes([v0, v1, v2, v3]);
@@ -121,7 +122,8 @@ pub fn allowed_ranges(program: &[Instruction]) -> Option<Vec<Instruction>> {
             continue;
         }
 
-        // Another architecture skips the load, the search and the return.
+        // For a call from another architecture, skip the rest of this table's instructions: one
+        // load, one comparison per bound, and one return.
         let skipped = u8::try_from(1 + bounds.len() + 1).ok()?;
         result.extend([
             Instruction::load(ARCH_OFFSET),
@@ -175,12 +177,12 @@ fn push_search(
     // This instruction is followed by the search of the lower half, and then by that of the upper
     // half. An empty half ends the search. Jump offsets are relative to the next instruction.
     let offset_to_allow = allow_index - (program.len() + 1);
-    let exit = |passed: usize| {
+    let offset_to_verdict = |passed: usize| {
         let is_allowed = passed % 2 == 1;
         if is_allowed { offset_to_allow } else { offset_to_allow + 1 }
     };
-    let if_true = if upper.is_empty() { exit(upper_passed) } else { lower.len() };
-    let if_false = if lower.is_empty() { exit(passed) } else { 0 };
+    let if_true = if upper.is_empty() { offset_to_verdict(upper_passed) } else { lower.len() };
+    let if_false = if lower.is_empty() { offset_to_verdict(passed) } else { 0 };
     program.push(Instruction(
         JUMP_IF_AT_LEAST,
         u8::try_from(if_true).ok()?,

@@ -141,6 +141,7 @@ fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, ProfileError>
         Err(_) => return Err(ProfileError::UnsupportedComparison(argument.op.clone())),
     };
 
+    // A system call has at most six arguments.
     match argument.index {
         0..6 => Ok(ScmpArgCompare::new(argument.index, op, datum)),
         other => Err(ProfileError::ArgumentIndex(other)),
@@ -183,19 +184,19 @@ impl Condition {
         let arches = self.arches.as_deref().unwrap_or_default();
         self.caps.iter().flatten().all(|name| host.capabilities.contains(name))
             && (arches.is_empty() || includes_host_arch(arches))
-            && self.min_kernel.as_ref().is_none_or(|minimum| host.has_kernel(minimum))
+            && self.min_kernel.as_ref().is_none_or(|minimum| host.has_kernel_at_least(minimum))
     }
 
     /// Returns whether any criterion matches.
     fn matches_any(&self, host: &Host<'_>) -> bool {
         self.caps.iter().flatten().any(|name| host.capabilities.contains(name))
             || self.arches.as_ref().is_some_and(|names| includes_host_arch(names))
-            || self.min_kernel.as_ref().is_some_and(|minimum| host.has_kernel(minimum))
+            || self.min_kernel.as_ref().is_some_and(|minimum| host.has_kernel_at_least(minimum))
     }
 }
 
 impl Host<'_> {
-    fn has_kernel(&self, minimum: &str) -> bool {
+    fn has_kernel_at_least(&self, minimum: &str) -> bool {
         parse_kernel_version(self.kernel) >= parse_kernel_version(minimum)
     }
 }

@@ -118,6 +118,7 @@ impl Client {
             return Ok(None);
         };
 
+        // The server replaces this state if the response cannot be sent at once.
         let line = std::mem::take(&mut self.request_buffer);
         self.state = ClientState::Done;
         serde_json::from_slice(&line[..end])

@@ -116,7 +116,8 @@ impl Server {
         let hook = &self.hooks[index];
         let json = hook.outcome_json();
         let path = Path::new(&hook.name);
-        // The file is needed only after the shim has exited.
+        // The file is needed only after the shim has exited. Until then, the shim answers from
+        // memory.
         let _ = swarm_disk::with_reserved_space(path, || std::fs::write(path, &json));
 
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Hook(index)) {

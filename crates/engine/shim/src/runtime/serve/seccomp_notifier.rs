@@ -41,8 +41,9 @@ const MAX_LISTENERS: usize = 1024;
 /// Target of the `/proc/self/fd` link for a seccomp listener.
 const LISTENER_LINK: &str = "anon_inode:seccomp notify";
 
-/// Number of calls per second handled in the shim's cgroup. Joining the container's cgroup takes
-/// tens of milliseconds, so only callers above this rate incur the delay.
+/// Number of calls per second that are handled in the shim's cgroup, without being charged to the
+/// container. Joining the container's cgroup takes tens of milliseconds, so only the calls above
+/// this rate incur that delay.
 const MAX_UNCHARGED_CALLS: u32 = 50;
 
 /// Handler for a container's seccomp user notifications.
@@ -110,7 +111,7 @@ impl SeccompNotifier {
 
     /// Handles an event on the descriptor at `index` in [`Self::sources`].
     pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
-        // Index 0 is the registration socket.
+        // Index 0 is the registration socket, and the listeners start at index 1.
         let Some(listener) = index.checked_sub(1).and_then(|index| self.listeners.get_mut(index))
         else {
             return self.accept_listeners();
@@ -219,7 +220,7 @@ fn spawn_handler(
     match unsafe { nix::unistd::fork() }? {
         ForkResult::Child => match handle_call(listener, call, charge_to) {
             Ok(()) => exit(0),
-            // Return the errno as the exit code; all values fit.
+            // Every errno fits in an exit code. The code must not be 0, which means success.
             Err(error) => exit((error as i32).max(1)),
         },
         ForkResult::Parent { child } => {
@@ -286,9 +287,9 @@ fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<
     nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
 
     // Joining the current user namespace is an error.
-    let callers = userns.metadata().map_err(|e| errno(&e))?;
-    let current = fs::metadata("/proc/self/ns/user").map_err(|e| errno(&e))?;
-    if callers.ino() != current.ino() {
+    let caller_userns = userns.metadata().map_err(|e| errno(&e))?;
+    let current_userns = fs::metadata("/proc/self/ns/user").map_err(|e| errno(&e))?;
+    if caller_userns.ino() != current_userns.ino() {
         nix::sched::setns(userns, CloneFlags::CLONE_NEWUSER)?;
     }
 

@@ -14,7 +14,7 @@ use crate::runtime::user::User;
 use crate::spec::Sharing;
 
 const OCI_VERSION: &str = "1.0.2";
-/// The default environment of the hooks that run before the container's own is set.
+/// The default environment of the hooks that run before the container's environment is set.
 const EMPTY_ENV: &[String] = &[];
 
 /// A configuration that is available to the container's hooks.

@@ -9,7 +9,8 @@
 //! never followed.
 //!
 //! A lock on the volume ensures that concurrently starting tasks populate it only once. An
-//! interrupted copy is restarted; a completed copy is moved in by the next container.
+//! interrupted copy is restarted. If the copy was complete but had not been moved into the volume,
+//! the next container that starts moves it.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -122,6 +123,7 @@ fn populate_staged(
         if !list_dir(data_dir)?.is_empty() {
             return Ok(());
         }
+        // If the image's directory is empty too, only its owner, mode and timestamps are copied.
         if list_dir(&from)?.is_empty() {
             return copy_dir_metadata(data_dir, &stat_dir(&from)?, Path::new(TREE_ROOT));
         }
@@ -254,13 +256,13 @@ impl TreeCopy {
             return Ok(false);
         }
 
-        let mut names = self.hard_link_targets.borrow_mut();
-        let Some(first) = names.get(&(meta.st_dev, meta.st_ino)) else {
-            names.insert((meta.st_dev, meta.st_ino), path.to_owned());
+        let mut first_paths = self.hard_link_targets.borrow_mut();
+        let Some(first) = first_paths.get(&(meta.st_dev, meta.st_ino)) else {
+            first_paths.insert((meta.st_dev, meta.st_ino), path.to_owned());
             return Ok(false);
         };
 
-        let parent = open_dir(self.to.as_fd(), first.parent().unwrap_or(Path::new("")))?;
+        let parent = open_dir(self.to.as_fd(), first.parent().unwrap_or(Path::new(TREE_ROOT)))?;
         linkat(&parent, first.file_name().unwrap_or_default(), to, name, AtFlags::empty())?;
         Ok(true)
     }

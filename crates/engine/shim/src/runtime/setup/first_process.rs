@@ -60,9 +60,8 @@ struct Command {
 }
 
 impl FirstProcess<'_> {
-    /// Sets up the container and executes its command. If there are hooks, notifies `parent` after
-    /// mounting and waits for them. Notifies it when the container is ready to start. Returns an
-    /// exit code only if the parent or the shim has failed.
+    /// Sets up the container and executes its command, in the steps that the module describes.
+    /// Returns an exit code only if the parent or the shim has failed.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
         let filesystem = self.or_exit(self.mount(stdio, sources));
 
@@ -80,9 +79,9 @@ impl FirstProcess<'_> {
             return EXIT_ABANDONED;
         }
 
-        // Loading the seccomp filter takes a millisecond, so it overlaps with the start request.
-        // That is not possible if start hooks have to run first, or if a custom profile may deny
-        // the wait.
+        // Loading the seccomp filter takes a millisecond, so do it before the start request
+        // arrives. That is not possible if start hooks have to run first, or if a custom profile
+        // may deny reading the start pipe.
         let can_confine_early =
             self.plan.hooks.is_empty() && !matches!(self.plan.seccomp, SeccompFilter::Custom(_));
         let early_result = if can_confine_early { Some(self.confine(&env)) } else { None };
@@ -168,7 +167,8 @@ impl FirstProcess<'_> {
         if let Some(size) = self.plan.terminal {
             terminal::allocate(size, self.plan.to_host_id(IdKind::User, self.user.uid))?;
             terminal::allow_all_writers()?;
-            // In a bind mount of the host's /dev, this mount could propagate to the host's console.
+            // If the container mounts the host's `/dev`, a mount on `/dev/console` could propagate
+            // to the host and cover its console.
             if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
                 dev::bind_console().context("failed to mount /dev/console")?;
             }

@@ -128,14 +128,16 @@ pub fn spawn(
 
 /// Tries to create the child directly in the cgroup, which is faster than a migration.
 fn fork_in_cgroup(plan: &Plan, cgroup: &Cgroup) -> Option<Forked> {
-    // Before Linux 6.3, such a process does not get the CPU affinity of its cpuset.
+    // Before Linux 6.3, a process that is created in a cgroup does not get the CPU affinity of the
+    // cgroup's cpuset.
     if plan.resources.cpuset_cpus.is_some() || plan.resources.cpuset_mems.is_some() {
         return None;
     }
     let directory = File::open(cgroup.unified_directory()?).ok()?;
 
     // clone3 fails if the daemon's seccomp filter denies it, and some kernels kill the child if
-    // `cgroup.kill` was ever written in either cgroup. The migration works in both cases.
+    // `cgroup.kill` was ever written in the parent's or the child's cgroup. In both cases, the
+    // caller falls back to a migration.
     fork(plan, cgroup, Placement::CloneInto(directory)).ok()
 }
 

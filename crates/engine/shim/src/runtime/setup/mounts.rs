@@ -69,8 +69,9 @@ impl<'a> Filesystem<'a> {
 
     /// Creates the mounts that the plan requests.
     pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), MountError> {
-        // A recursive bind mount of a host directory above the root must not copy the root, because
-        // its /proc is not masked yet.
+        // If the user bind-mounts a host directory that contains the container's root, the
+        // recursive mount would include a copy of that root, whose `/proc` is never masked. An
+        // unbindable mount is left out of recursive mounts.
         self.set_propagation(MsFlags::MS_UNBINDABLE)?;
         requested::mount_all(self.plan, &self.root, sources)?;
         Ok(self.set_propagation(MsFlags::MS_PRIVATE)?)

@@ -56,10 +56,11 @@ pub fn mount(
     // image's root.
     copy_root_metadata(plan, &upper);
 
-    let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
-    // The layer paths are relative to `parent`, so they also work in an ID-mapped mount of it.
+    let (mut layers_dir, lowerdir_option) = lower_dirs(&plan.layers);
+    // In a user namespace, the overlay must read the layers through an ID-mapped mount of their
+    // directory. The paths in `lowerdir_option` are relative, so they remain valid in that mount.
     if let Some(userns) = userns {
-        parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
+        layers_dir = Some(map_layers(layers_dir.as_deref(), run_dir, userns)?);
     }
     let options = format!(
         "lowerdir={lowerdir_option},upperdir={},workdir={},volatile",
@@ -70,7 +71,7 @@ pub fn mount(
         return Err(RootfsError::TooManyLayers(plan.layers.len()));
     }
 
-    mount_overlay(parent.as_deref(), &target, &options)
+    mount_overlay(layers_dir.as_deref(), &target, &options)
         .context("failed to mount root filesystem")?;
     Ok(target)
 }
@@ -84,7 +85,8 @@ fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
         };
         let operation = || format!("failed to mount image {}", image.id);
 
-        // Such an overlay requires at least two layers.
+        // An overlay without an upper directory requires at least two layers, but the image may
+        // have only one. An empty directory is therefore added as the lowest layer.
         let empty = run_dir.join("empty");
         fs::create_dir_all(source).with_context(operation)?;
         fs::create_dir_all(&empty).with_context(operation)?;
@@ -92,21 +94,21 @@ fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
             continue;
         }
 
-        let (parent, layers) = lower_dirs(&image.layers);
-        let options = format!("lowerdir={layers}:{}", escape_path(&empty)?);
+        let (layers_dir, lowerdir_option) = lower_dirs(&image.layers);
+        let options = format!("lowerdir={lowerdir_option}:{}", escape_path(&empty)?);
         if options.len() > MAX_OPTIONS_LEN {
             return Err(RootfsError::TooManyLayers(image.layers.len()));
         }
-        mount_overlay(parent.as_deref(), source, &options).with_context(operation)?;
+        mount_overlay(layers_dir.as_deref(), source, &options).with_context(operation)?;
     }
     Ok(())
 }
 
-/// Mounts an overlay whose layer paths are relative to `parent`.
-fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
+/// Mounts an overlay. The layer paths in `options` are relative to `layers_dir`, if it is set.
+fn mount_overlay(layers_dir: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
     let previous_dir = std::env::current_dir()?;
-    if let Some(parent) = parent {
-        std::env::set_current_dir(parent)?;
+    if let Some(layers_dir) = layers_dir {
+        std::env::set_current_dir(layers_dir)?;
     }
 
     // Device files in the image must not work. The container's own devices are on a tmpfs.
@@ -167,9 +169,9 @@ fn map_layers(
     fs::create_dir_all(&target)
         .and_then(|()| {
             let userns_fd = userns.idmap_fd(parent);
-            let mapped =
+            let attributes =
                 Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
-            DetachedMount::open_single(parent, mapped)?.attach(fs::File::open(&target)?.as_fd())
+            DetachedMount::open_single(parent, attributes)?.attach(fs::File::open(&target)?.as_fd())
         })
         .with_context(|| format!("failed to create ID-mapped mount of {}", parent.display()))?;
     Ok(target)

@@ -144,7 +144,7 @@ fn mount_tmpfs(dir: &Path) -> Result<(), OperationError> {
 
     let mount =
         |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), tmpfs_flags(), Some(options));
-    // `noswap` requires Linux 6.4.
+    // Keep the secrets out of swap if possible. Kernels before Linux 6.4 reject `noswap`.
     mount("mode=0700,noswap")
         .or_else(|_| mount("mode=0700"))
         .context("failed to mount tmpfs for secrets")

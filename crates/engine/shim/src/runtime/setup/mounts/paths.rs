@@ -3,10 +3,10 @@
 //! All paths are those that the container sees, and no lookup can leave its root. The functions
 //! differ in how they treat a symlink:
 //!
-//! - [`open_no_symlinks`] and [`open_or_create_dir`] never return the target of one. They are for
+//! - [`open_no_symlinks`] and [`open_or_create_dir`] never return a symlink's target. They are for
 //!   fixed paths such as `/dev`, which an image must not redirect.
-//! - [`open_following_symlinks`], [`create`] and [`resolve_path`] follow it within the root. They
-//!   are for paths that the user chose.
+//! - [`open_following_symlinks`], [`create`] and [`resolve_path`] follow symlinks within the root.
+//!   They are for paths that the user chose.
 //!
 //! Following symlinks safely with `pathrs` takes many system calls, so the second group first tries
 //! a single `openat2`, which suffices if the path has no symlink.

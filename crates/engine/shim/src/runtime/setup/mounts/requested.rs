@@ -80,7 +80,7 @@ struct Location {
 /// Mounts attached so far, used to resolve and check later targets.
 #[derive(Default)]
 struct AttachedMounts {
-    /// The mounts above the current target, outermost first.
+    /// The mounts that contain the current target, outermost first.
     parents: Vec<Location>,
     /// Bind mounts that propagate their submounts to the host.
     shared: Vec<Location>,
@@ -89,9 +89,9 @@ struct AttachedMounts {
 impl AttachedMounts {
     /// Replaces the parent mount's requested path in `target` with its resolved path. Targets must
     /// be passed in sorted order.
-    ///
-    /// Mounting the parent can cover a symlink in the parent's target path. Resolving that path
-    /// again would let an image move masks and read-only mounts away from the files that they
+    /// Mounting the parent can cover a symlink in the parent's target path, so resolving that path
+    /// again may lead to a different place. An image could use this to move masks and read-only
+    /// mounts away from the files that they protect.
     /// protect.
     fn rebase(&mut self, target: &Path) -> PathBuf {
         while let Some(parent) = self.parents.last() {
@@ -322,6 +322,7 @@ impl Mount {
         }
 
         for mount in shared {
+            // A target that the user placed inside the shared mount is meant to propagate.
             let was_requested_inside = self.target.starts_with(&mount.requested);
             if resolved.starts_with(&mount.resolved) && !was_requested_inside {
                 return Err(MountError::TargetInSharedMount(mount.requested.clone()));
