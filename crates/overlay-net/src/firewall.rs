@@ -138,10 +138,10 @@ impl HostFirewall {
             return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
         }
 
-        // The marker shows that the uplinks were added to the zone since the last boot. A boot
-        // deletes it, whereas firewalld keeps the permanent zone, so the rules are checked too.
-        // That check waits until the node has had a network, so that a daemon that has just started
-        // does not delete the zone that the networks it is about to restore will need.
+        // The uplinks must leave the firewalld zone if they were added to it. The marker records
+        // that, but a reboot deletes the marker whereas firewalld keeps its permanent zone, so
+        // firewalld's rules are checked too. A daemon that has just started skips that check until
+        // it has had a network: otherwise it would delete the zone just before its networks return.
         let has_marker = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
         let is_starting = self.is_managed && !self.was_needed;
         let is_in_zone = has_marker || (!is_starting && self.tables().any(plan::uses_own_zone));
@@ -160,8 +160,9 @@ impl HostFirewall {
                 program::create_zone(&self.ns).await
             }
             Action::LeaveZone => {
-                // Removed first, because the commands fail if the administrator has already changed
-                // the zones. The marker does not exist if the zone predates the last boot.
+                // Remove the marker first. If the administrator has already changed the zones, the
+                // commands fail, and a remaining marker would make them run again and again. The
+                // marker does not exist if the zone predates the last boot.
                 let _ = tokio::fs::remove_file(marker).await;
                 program::leave_zones(&self.ns).await
             }
@@ -183,13 +184,13 @@ impl HostFirewall {
     /// Reads the tables. The nftables rules are read only if the ruleset generation has changed.
     async fn refresh(&mut self) -> Result<()> {
         let socket = Arc::clone(&self.socket);
-        let known = self.generation;
+        let known_generation = self.generation;
         let read = move || -> std::io::Result<_> {
             let socket = socket.lock();
-            // Read first, so that the next call detects a transaction that is committed during the
-            // dump.
+            // Read the generation before the tables. If another process commits a transaction while
+            // the tables are read, the next call then sees a newer generation and reads them again.
             let generation = read_generation(&socket)?;
-            let tables = if known == Some(generation) {
+            let tables = if known_generation == Some(generation) {
                 None
             } else {
                 Some(filter::nftables::read_tables(&socket, USER_CHAIN)?)

@@ -73,9 +73,9 @@ impl IdLayout {
         let above_pool = identity(POOL.end..u32::MAX);
 
         let gids = match self.config.host_ids {
-            // The IDs of the pool are left out. A container could otherwise make one of them the
-            // owner of a volume, and other containers could then use that volume only without a
-            // user namespace.
+            // Container IDs that are numerically in the pool are not mapped. A container could
+            // otherwise make one of them the owner of a volume, and other containers could then use
+            // that volume only without a user namespace.
             HostIds::None => {
                 vec![low, shifted(RANGE_SIZE..POOL.start), shifted(POOL.end..UPPER_HALF)]
             }
@@ -85,7 +85,10 @@ impl IdLayout {
         };
         let uids = match self.config.host_ids {
             HostIds::None | HostIds::High => gids.clone(),
-            HostIds::HighAndUsers => vec![[0, self.base, 1], identity(1..POOL.start), above_pool],
+            HostIds::HighAndUsers => {
+                let root_only = [0, self.base, 1];
+                vec![root_only, identity(1..POOL.start), above_pool]
+            }
         };
 
         IdMappings { uids, gids }

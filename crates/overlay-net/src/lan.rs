@@ -71,11 +71,14 @@ impl LanKind {
         !matches!(self, Self::Ipvlan(IpvlanMode::L3 | IpvlanMode::L3s, _))
     }
 
-    /// Returns whether interfaces of both kinds can use one parent. The kernel stores the ipvlan
-    /// mode per parent, so a new interface would change the mode of the existing ones.
+    /// Returns whether interfaces of both kinds can use one parent.
     pub fn can_share_parent(self, other: Self) -> bool {
         match self {
+            // Only macvlan interfaces outside `passthru` mode have their own MAC address. A
+            // `passthru` interface takes over the parent, and ipvlan cannot be mixed with macvlan.
             Self::Macvlan(_) => self.has_own_mac() && other.has_own_mac(),
+            // The kernel stores the ipvlan mode per parent, so an interface with another mode would
+            // change the mode of the existing ones.
             Self::Ipvlan(..) => self == other,
         }
     }

@@ -18,7 +18,7 @@ pub(crate) const VETH_PREFIX: &str = "c";
 /// Name prefix of links inside a container's namespace.
 pub(crate) const ETH_PREFIX: &str = "eth";
 /// MAC address of the network side of every container link, so that all links appear as a single
-/// router.
+/// router. The first byte marks a locally administered address, and the others spell `SWARM`.
 pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 
 /// Returns the name of the host side of a network's uplink.

@@ -170,7 +170,8 @@ impl Network {
 
         let interfaces = self.find_interfaces(links, observed.containers);
         let mut routing = self.read_routing().await?;
-        // The kernel removes the routes of deleted containers together with their links.
+        // Some containers are still being deleted in the background. The kernel removes their
+        // routes together with their links, so those routes must not be treated as stale.
         routing.exclude_links(&detaching_links(links, observed.containers));
         self.update_routing(table, KernelState { interfaces, routing }, changes).await
     }
@@ -338,7 +339,7 @@ impl Network {
             }
         }
 
-        // At most one link is valid, because its name is fixed.
+        // At most one link is a valid trunk, because a trunk must have the expected name.
         let trunk = links.iter().find(|link| self.is_trunk_valid(link, host));
         if let Some(trunk) = trunk {
             if trunk.mtu != self.record.mtu {
@@ -469,8 +470,9 @@ impl Network {
         for subnet in self.record.subnets() {
             let Some(first_host) = subnet.hosts().next() else { continue };
             let route = host.links.lookup_route(first_host).await.ok();
-            // The subnet has two routes: the one through the gateway, and a fallback that only
-            // reserves the subnet. If the first was deleted, the lookup finds the fallback.
+            // The subnet has two routes: one through the gateway, and a fallback without a gateway
+            // that only reserves the subnet. If the gateway route was deleted, the lookup finds the
+            // fallback, so checking the link alone is not enough.
             let is_routed = route.is_some_and(|route| route.link == link && route.has_gateway);
             if !is_routed {
                 host.links.set_route(subnet, Route::Via { gateway, link }).await?;

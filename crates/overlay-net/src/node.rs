@@ -241,8 +241,8 @@ impl NodeNet {
         }
         network.table = Some(Arc::clone(table));
 
-        // The new routes exist, so the rules can switch to them. Only then are the old ones
-        // removed.
+        // The order matters: the new routes exist, so the rules can switch to them. The old routes
+        // are removed only once no rule leads to them.
         state.set_network_rules(&table.id, changes).await?;
         let network = state.network_mut(&table.id)?;
         network.remove_replaced(replaced, &current, changes).await?;

@@ -19,9 +19,9 @@ use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 
 /// Echo protocol port (RFC 862).
 pub(crate) const ECHO_PORT: u16 = 7;
-/// Time to wait for the echo of a spoofed frame, and for the responses in each step of path MTU
-/// discovery.
-const SPOOF_TIMEOUT: Duration = Duration::from_millis(300);
+/// Minimum time to wait for the echo of a spoofed frame, and for the responses in each step of path
+/// MTU discovery.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Number of packet sizes tried per step of path MTU discovery.
 const SIZES_PER_STEP: u32 = 16;
 /// Minimum packet size that every IPv4 host must accept.
@@ -188,9 +188,10 @@ impl ProbeSession<'_> {
             let pending = self.targets_where(|path| path.mtu < self.probe.mtu);
             if pending.is_empty() || !self.retry.next_attempt() {
                 // The echo of a spoofed frame may still be on its way.
-                return self.receive(SPOOF_TIMEOUT.saturating_sub(start.elapsed())).await;
+                return self.receive(RESPONSE_TIMEOUT.saturating_sub(start.elapsed())).await;
             }
 
+            // Each target gets one packet per size, so a batch has that many times fewer targets.
             for batch in pending.chunks(BATCH_SIZE / sizes.len()) {
                 for target in batch {
                     for size in sizes {
@@ -220,7 +221,7 @@ impl ProbeSession<'_> {
                 }
                 self.receive(BATCH_INTERVAL).await?;
             }
-            self.receive(self.retry.timeout().max(SPOOF_TIMEOUT)).await?;
+            self.receive(self.retry.timeout().max(RESPONSE_TIMEOUT)).await?;
             search_range = step;
         }
         Ok(())

@@ -40,7 +40,8 @@ impl Retry {
         self.max_round_trip = self.max_round_trip.max(round_trip);
     }
 
-    /// Returns the time to wait for responses after an attempt.
+    /// Returns the time to wait for responses after an attempt: twice the slowest round trip so
+    /// far, within fixed bounds.
     pub fn timeout(&self) -> Duration {
         (self.max_round_trip * 2).clamp(MIN_TIMEOUT, MAX_TIMEOUT)
     }

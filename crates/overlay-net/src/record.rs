@@ -70,8 +70,8 @@ pub(crate) struct SandboxRecord {
     /// Interface names by position. A link without an entry is named after its position.
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
-    /// First ID of the range reserved for the container's user namespace, if it has one. This user
-    /// owns the namespace.
+    /// First host ID of the range that is reserved for the container's user namespace, if it has
+    /// one. The host user with this ID owns the namespace.
     pub ids: Option<u32>,
     /// Layout of the user namespace. Set together with `ids`.
     pub id_layout: Option<IdLayout>,
@@ -145,8 +145,8 @@ impl SandboxRecord {
     }
 }
 
-/// Returns `prefix` with the `preferred` number if that name is free, or else with the lowest
-/// number for which it is.
+/// Returns `prefix` followed by the `preferred` number if that name is free. Otherwise uses the
+/// lowest number that yields a free name.
 fn generate_name(prefix: &str, preferred: usize, is_free: impl Fn(&String) -> bool) -> String {
     let numbers = std::iter::once(preferred).chain(0..);
     numbers.map(|number| format!("{prefix}{number}")).find(is_free).unwrap_or_default()

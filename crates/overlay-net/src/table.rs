@@ -22,7 +22,8 @@ const MAX_VNI: u32 = (1 << 24) - 1;
 /// from its address.
 const MAX_INGRESS_ADDRESSES: u64 = 1 << 16;
 
-/// Valid MTU range, in bytes.
+/// Valid MTU range, in bytes. The minimum is the packet size that every IPv4 host must accept, and
+/// the maximum is the largest IP packet minus the 50 bytes of VXLAN overhead.
 pub const MTU_RANGE: RangeInclusive<u32> = 576..=65_485;
 
 /// Maximum IPv6 prefix length. The host part must be able to hold an IPv4 address.

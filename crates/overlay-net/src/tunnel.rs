@@ -111,7 +111,7 @@ impl Tunnel {
     ) -> Result<Vec<TunnelKey>> {
         let mut keyring = self.keyring.lock().await;
         if let Some(newest) = mesh.secrets.iter().map(|secret| secret.epoch).max() {
-            // Each peer has reached the epoch of its newest key.
+            // A peer's epoch is that of its newest key. The lowest of these is the slowest node's.
             let peer_epochs =
                 mesh.peers.iter().filter_map(|peer| peer.keys.iter().map(|key| key.epoch).max());
             let epochs = Epochs { newest, slowest_node: peer_epochs.min().unwrap_or(newest) };

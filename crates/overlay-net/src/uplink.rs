@@ -28,6 +28,7 @@ pub(crate) fn allocate_slot(used: &BTreeSet<Slot>) -> Result<Slot> {
 
 /// Returns the address of the host-side end.
 pub(crate) fn host_end(slot: Slot) -> Ipv4Addr {
+    // Each slot has two consecutive addresses, of which the host's is the first.
     Ipv4Addr::from_bits(ADDRESS_RANGE.network().to_bits() + u32::from(slot) * 2)
 }
 

@@ -39,8 +39,8 @@ pub(super) enum Action {
 pub(super) struct Edit {
     pub backend: Backend,
     pub table: String,
-    /// Whether `iptables` manages the table. It cannot list a table that contains native conntrack
-    /// expressions.
+    /// Whether `iptables` manages the table. If so, the rules must use its `conntrack` match,
+    /// because `iptables` cannot list a table that contains native conntrack expressions.
     pub is_iptables: bool,
     /// Chain and handle of each jump to delete.
     pub old_jumps: Vec<(String, u64)>,
@@ -124,8 +124,8 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     }
 
     let has_user_chain = table.chains.contains_key(USER_CHAIN);
-    // The isolation would block all outbound traffic if the host's external interface is one of
-    // Docker's bridges.
+    // Container traffic is also sent through Docker's isolation chain, unless that chain would drop
+    // ordinary outbound traffic. It does so if the host's external interface is a Docker bridge.
     let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
         && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
 
@@ -247,8 +247,9 @@ fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
     })
 }
 
-/// Places the jump after Docker's, which Docker inserts at the start of the chain. `DOCKER-USER`
-/// and the isolation of Docker's containers then apply regardless of which daemon started first.
+/// Returns a jump that is placed after Docker's own jumps, which Docker inserts at the start of the
+/// chain. `DOCKER-USER` and the isolation of Docker's containers then apply regardless of which
+/// daemon started first.
 fn new_jump(table: &Table, chain: &str) -> Jump {
     let after =
         table.rules(chain).iter().rfind(|rule| is_docker_jump(rule)).map(|rule| rule.handle);

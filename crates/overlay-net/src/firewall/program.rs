@@ -77,10 +77,13 @@ fn restore_script(edit: &Edit) -> String {
             ]);
 
             for jump in jumps {
-                // Legacy handles are rule numbers, which shift when the old jumps are deleted.
-                let after = jump.after.unwrap_or(0);
-                let deleted = edit.old_jumps.iter().filter(|(_, number)| *number < after).count();
-                let number = after + 1 - deleted as u64;
+                // In a legacy table, a handle is the rule's number, counted from 1. The new jump
+                // follows the rule `preceding`, where 0 stands for the start of the chain. That
+                // rule has moved up by one for each old jump that this script deletes before it.
+                let preceding = jump.after.unwrap_or(0);
+                let deleted_before =
+                    edit.old_jumps.iter().filter(|(_, number)| *number < preceding).count();
+                let number = preceding + 1 - deleted_before as u64;
                 lines.push(format!("-I {} {number} -j {FORWARD_CHAIN}", jump.chain));
             }
         }

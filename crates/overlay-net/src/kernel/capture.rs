@@ -15,7 +15,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
-/// Maximum size of a GSO frame including its Ethernet header, in bytes.
+/// Maximum size of a GSO frame in bytes, including an Ethernet header with a VLAN tag (18 bytes).
 const MAX_FRAME_SIZE: usize = 65_536 + 18;
 /// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being
 /// scanned.

@@ -10,8 +10,8 @@ use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, 
 
 thread_local! {
     /// The thread's most recent mount. Releasing a mount waits for an RCU grace period, which takes
-    /// up to 2 ms. Namespace threads do that after sending their result, so their callers do not
-    /// wait for it.
+    /// up to 2 ms. This extra descriptor postpones the release until a namespace thread has sent
+    /// its result, so that the caller does not wait for it.
     static LAST_MOUNT: Cell<Option<OwnedFd>> = const { Cell::new(None) };
 }
 

@@ -10,7 +10,8 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 
-/// ICMP echo request (RFC 792). The kernel sets the checksum and identifier.
+/// ICMP echo request (RFC 792): type 8, code 0, and sequence number 1 in the last two bytes. The
+/// kernel sets the checksum and the identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
 /// Returns the addresses that do not respond to several requests. Returns early once all have

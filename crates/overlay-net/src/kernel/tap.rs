@@ -14,6 +14,7 @@ const TUN_DEVICE_PATH: &str = "/dev/net/tun";
 pub struct IfReq {
     name: [u8; libc::IFNAMSIZ],
     flags: c_short,
+    /// Fills the struct's 24-byte union, of which `flags` takes two bytes.
     padding: [u8; 22],
 }
 

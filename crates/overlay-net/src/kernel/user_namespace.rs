@@ -40,7 +40,7 @@ pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
     let top = stack.as_mut_ptr_range().end;
 
-    // The child overwrites the error, unless it is killed first.
+    // The child replaces this error with its result. The error remains if the child is killed.
     let mut args = ChildArgs { owner: userns.owner, netns_fd: Err(Errno::ESRCH) };
     let argument = std::ptr::from_mut(&mut args);
 

@@ -27,8 +27,8 @@ const DELETE_OBJECT: u16 = nftables_message_type(libc::NFT_MSG_DELOBJ);
 
 /// Maximum set elements per message, well below the limit of the 16-bit attribute length.
 const ELEMENTS_PER_MESSAGE: usize = 400;
-/// User data in libnftnl's type-length-value format that marks set keys as host byte order for
-/// `nft list`.
+/// User data that makes `nft list` read a set's keys in host byte order. It is in libnftnl's
+/// type-length-value format: type 0 (key byte order), length 4, and value 1 (host order).
 const HOST_BYTE_ORDER: [u8; 6] = [0, 4, 1, 0, 0, 0];
 /// Number of bits that nft(8) gives each scalar type in the ID of a concatenation.
 const TYPE_ID_BITS: u32 = 6;
@@ -319,7 +319,8 @@ impl Batch {
             return Ok(());
         }
 
-        // The kernel reports errors for all changes, so acknowledging the last one suffices.
+        // The kernel reports an error for any change, even without a request for an acknowledgment.
+        // So it suffices to request one for the last change.
         self.buffer.request_ack(self.last_offset, self.sequence);
         self.buffer.batch_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;

@@ -49,9 +49,9 @@ pub(crate) struct Flow {
     /// can reuse its port between the dump and the deletion. The new flow then has the same
     /// original tuple, but its reply tuple names another backend.
     encoded_reply: Vec<u8>,
-    /// Hash of the original tuple and the entry's address in memory. It does not identify the flow
-    /// on its own, because the kernel usually allocates a new entry at the address of the one that
-    /// it replaces.
+    /// The kernel's ID of the flow: a hash of the original tuple and the entry's address in memory.
+    /// The ID alone is ambiguous, because a flow that replaces this one has the same original tuple
+    /// and is usually allocated at the same address.
     id: Vec<u8>,
 }
 

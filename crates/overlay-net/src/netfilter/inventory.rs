@@ -61,7 +61,8 @@ impl Inventory {
     /// Reads the IPv4 and IPv6 tables.
     pub fn read(socket: &Socket) -> io::Result<Self> {
         let mut inventory = Self::default();
-        inventory.read_table(socket, libc::NFPROTO_IPV4 as u8, "")?;
+        let ipv4_suffix = "";
+        inventory.read_table(socket, libc::NFPROTO_IPV4 as u8, ipv4_suffix)?;
         inventory.read_table(socket, libc::NFPROTO_IPV6 as u8, " for IPv6")?;
         Ok(inventory)
     }

@@ -1,9 +1,10 @@
 //! Commits transactions to this crate's table in one namespace and detects external modifications.
 //!
 //! After a commit, [`Nftables`] knows the *generation* of the namespace, a counter that every
-//! transaction increments. While it is unchanged, so is the table. A later snapshot, the
-//! *inventory*, also allows a comparison after the generation has changed, which happens whenever
-//! another process modifies any table. Without one, such a change makes the table's state unknown.
+//! transaction increments. While the generation is unchanged, so is the table. However, the
+//! generation also changes when another process modifies an unrelated table. To tell the two cases
+//! apart, this table is compared with its *inventory*, a snapshot that is taken some time after the
+//! commit. Without an inventory, a new generation makes the table's state unknown.
 
 use std::io;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ impl Nftables {
         Ok(Self { socket, committed: None })
     }
 
-    /// Returns whether the table has a snapshot and no transaction has been committed since. The
-    /// kernel responds to the request without waiting for a lock.
+    /// Returns whether the table has a snapshot and no transaction has been committed since. Does
+    /// not block, because the kernel reports the generation without taking a lock.
     pub fn is_unchanged(&self) -> bool {
         let Some(committed @ CommitState { inventory: Some(_), .. }) = &self.committed else {
             return false;

@@ -202,7 +202,8 @@ impl Socket {
             let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
             for (kind, sequence, body) in messages(&buffer[..length]) {
                 match kind {
-                    // An acknowledgment is an error message with code 0. Codes are negative.
+                    // An error message starts with the negated errno. An acknowledgment is an error
+                    // message in which that is 0.
                     NLMSG_ERROR => {
                         let errno = read_u32(body, 0).map_or(0, |code| code.wrapping_neg() as i32);
                         if errno != 0 {

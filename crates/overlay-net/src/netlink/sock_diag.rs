@@ -25,7 +25,7 @@ const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
 /// An empty `struct inet_diag_sockid`, which matches all sockets.
 const ANY_SOCKET: [u8; 48] = [0; 48];
-/// Requests the `struct tcp_info` of each socket.
+/// Bit mask that requests the `struct tcp_info` of each socket. Extensions are numbered from 1.
 const EXTENSIONS: u8 = 1 << (INET_DIAG_INFO - 1);
 // Offsets in `struct inet_diag_msg`.
 const LOCAL_PORT_OFFSET: usize = 4;

@@ -15,7 +15,8 @@ use crate::kernel::netns::NetNs;
 /// Receive buffer size in bytes. Notifications are not parsed, and an overflow also indicates a
 /// change.
 const RECV_BUFFER_SIZE: usize = 2048;
-/// Maximum number of notifications discarded per check. More than the receive buffer holds.
+/// Maximum number of notifications discarded per check. It exceeds the number that fit in the
+/// receive buffer.
 const MAX_NOTIFICATIONS: usize = 32;
 
 /// A set of rtnetlink multicast groups.
@@ -39,6 +40,7 @@ impl Groups {
         .with(libc::RTNLGRP_IPV6_NETCONF);
 
     const fn with(self, group: u32) -> Self {
+        // Groups are numbered from 1.
         Self(self.0 | (1 << (group - 1)))
     }
 }
@@ -87,6 +89,7 @@ fn subscribe(groups: Groups) -> nix::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
     setsockopt(&socket, sockopt::RcvBuf, &RECV_BUFFER_SIZE)?;
+    // Port ID 0 lets the kernel assign one.
     bind(socket.as_raw_fd(), &NetlinkAddr::new(0, groups.0))?;
     Ok(socket)
 }

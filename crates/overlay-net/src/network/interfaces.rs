@@ -10,7 +10,7 @@ use crate::table::Attachment;
 /// Interface indexes of a network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interfaces {
-    /// Link to the other nodes.
+    /// The trunk, which leads to the other nodes. In an encrypted network, it is a TAP device.
     pub vxlan: Option<u32>,
     pub uplink: Option<Uplink>,
     /// Local containers, keyed by address.

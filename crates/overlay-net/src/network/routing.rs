@@ -137,9 +137,9 @@ impl Network {
     /// Removes superseded state: first the conntrack entries of removed endpoints, then their
     /// routes.
     ///
-    /// The rules must already have stopped selecting these endpoints. In any other order, a
-    /// connection that is being established would find no route and be rejected even though other
-    /// backends are available.
+    /// The rules must already have stopped selecting these endpoints. If a route were deleted while
+    /// a rule or a conntrack entry still led to its endpoint, a new connection would be rejected
+    /// even though other backends are available.
     pub async fn remove_replaced(
         &self,
         old: ReplacedState,

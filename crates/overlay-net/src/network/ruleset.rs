@@ -43,7 +43,7 @@ pub(crate) fn ruleset(
         node_address: record.node_address,
         uplink,
         is_routed: record.uplink.egress == Egress::Routed,
-        ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
+        ingress_trunk: record.ingress.then(|| naming::vxlan(record.vni)),
         isolated_range: table.isolated_range,
         gateway_dnat,
     };

@@ -15,12 +15,13 @@ use crate::netlink::link::{Link, Links};
 use crate::netlink::watch::{Groups, Watch};
 use crate::table::{NetworkTable, Peer};
 
-/// Lifetime of the cache, unless the kernel notifies a change. It does not notify the path MTUs
-/// that it learns.
+/// Lifetime of the cache, unless the kernel notifies a change earlier. The cache must expire,
+/// because the kernel sends no notification when it learns a path MTU.
 const CACHE_TTL: Duration = Duration::from_secs(30);
 /// MTU assumed for a link without a meaningful limit.
 const ETHERNET_MTU: u32 = 1500;
-/// Only the loopback interface has a larger MTU, and it cannot reach other nodes.
+/// Only the loopback interface has an MTU of this size or more. It cannot reach other nodes, so
+/// [`ETHERNET_MTU`] is assumed for it.
 const LOOPBACK_MTU_THRESHOLD: u32 = 65_000;
 /// Minimum container MTU. Every IPv4 host must accept packets of this size.
 const MIN_MTU: u32 = 576;
@@ -109,9 +110,11 @@ impl Underlay {
         Ok(cache.interfaces.clone())
     }
 
-    /// Returns the MTU of the path to external networks if it must limit the containers of a
-    /// network whose MTU is `mtu`. An overlay network with jumbo frames keeps them for the traffic
-    /// between its containers, and relies on MSS clamping.
+    /// Returns the MTU of the path to external networks if it is below `mtu`, the network's MTU,
+    /// and must therefore limit the containers. There is no limit for a network that has an
+    /// explicit MTU or is internal. Nor is there one for an overlay network with jumbo frames,
+    /// which keeps them for the traffic between its containers and relies on MSS clamping for
+    /// external traffic.
     pub async fn egress_limit(&self, table: &NetworkTable, mtu: u32) -> Option<u32> {
         let is_jumbo_overlay = table.vni != 0 && mtu > ETHERNET_MTU;
         if table.mtu.is_some() || table.internal || is_jumbo_overlay {

@@ -119,7 +119,7 @@ impl NodeNet {
 impl State {
     /// Records a new attachment for an existing sandbox.
     fn attach_existing(&mut self, id: &str, attachment: Attachment) -> Result<()> {
-        // The sandbox is taken out, because `attach` borrows the rest of the state.
+        // Take the sandbox out of the map while it is modified, because `attach` borrows `self`.
         let Some(mut sandbox) = self.sandboxes.remove(id) else {
             return Err(NetError::UnknownSandbox(id.to_owned()));
         };

@@ -25,8 +25,8 @@ const MAX_REPORTED_SUBNETS: usize = 256;
 /// Routes with a shorter prefix are treated as default routes, because VPNs often split the default
 /// route in two.
 const MIN_PREFIX_LEN: u8 = 8;
-/// Prefix lengths used to aggregate subnets if there are too many. The last one yields at most
-/// [`MAX_REPORTED_SUBNETS`] subnets.
+/// Prefix lengths used to aggregate subnets if there are too many, tried in order. There are only
+/// 256 subnets of length 8, so the result never exceeds [`MAX_REPORTED_SUBNETS`].
 const AGGREGATE_PREFIX_LENS: [u8; 5] = [24, 20, 16, 12, MIN_PREFIX_LEN];
 /// Loopback, link-local and multicast ranges, which are only meaningful on the host or its links.
 const LOCAL_RANGES: [Ipv4Net; 3] = [

@@ -100,7 +100,8 @@ impl NodeNet {
             sources.push(None);
         }
 
-        // The interface and the senders are known only for the data-path address.
+        // The TCP port is checked only if it is on the data-path address. For any other address,
+        // the interface and the senders are unknown.
         let mut ports = Vec::new();
         if let Some(tcp) = listen_addr
             && tcp.ip() == IpAddr::V4(address)

@@ -78,7 +78,8 @@ impl NodeNet {
         let sandbox = state.sandbox_mut(id)?;
         let ports = std::mem::take(&mut sandbox.record.ports);
 
-        // Hold the reservations until the rules are removed.
+        // Keep the ports reserved until the rules are removed, so that no other process binds a
+        // port that is still forwarded.
         let _reservations = std::mem::take(&mut sandbox.reservations);
         let record = sandbox.record.clone();
         if ports.is_empty() {

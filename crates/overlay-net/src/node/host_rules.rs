@@ -66,7 +66,8 @@ fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
         return false;
     }
 
-    // This range selects all changed targets of the flow's port.
+    // The set is ordered by port, so the lowest and the highest target enclose all entries for the
+    // flow's port.
     let published = flow.original.destination_port;
     let first = (published, (Ipv4Addr::UNSPECIFIED, 0));
     let last = (published, (Ipv4Addr::BROADCAST, u16::MAX));

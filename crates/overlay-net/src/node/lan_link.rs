@@ -229,7 +229,7 @@ impl LanLink<'_> {
     }
 
     /// Adds the IPv6 address and routes. Only LAN networks provide an IPv6 default route. If a
-    /// container has several external ones, the first that is configured keeps the route.
+    /// container is on several external LAN networks, the one that is configured first keeps it.
     async fn configure_ipv6(&self, container: &Links, ipv6: Ipv6Subnet) -> Result<()> {
         let link = container.index(&self.interface).await?;
         let address = self.address6(ipv6);

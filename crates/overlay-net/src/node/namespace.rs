@@ -32,8 +32,8 @@ pub(super) struct NewNamespace {
     pub resolver_sockets: ResolverSockets,
 }
 
-/// The IDs of a sandbox's user namespace. They are reserved while this value exists, and then by
-/// the sandbox's record.
+/// The IDs of a sandbox's user namespace. This value reserves them until they are stored in the
+/// sandbox's record.
 #[derive(Debug)]
 pub(super) struct ReservedIds {
     /// First ID of the sandbox's own range.
@@ -132,7 +132,8 @@ impl State {
         id: &str,
         config: UsernsConfig,
     ) -> Result<Arc<ReservedIds>> {
-        // Reservations whose holders are gone have either failed or moved into a sandbox's record.
+        // A dropped reservation is no longer needed: either its sandbox could not be created, or
+        // the sandbox's record now holds the IDs.
         self.reserved_ids.retain(|ids| ids.strong_count() > 0);
         let pending: Vec<_> = self.reserved_ids.iter().filter_map(Weak::upgrade).collect();
 

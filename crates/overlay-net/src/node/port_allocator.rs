@@ -90,7 +90,8 @@ impl PortAllocator {
             }
             None => (None, None),
         };
-        // No host interface has a gateway's address, so its alias is bound instead.
+        // No host interface has the gateway address of a node-local network, so bind the host
+        // address that stands for it instead.
         let bind_address = gateway_alias.or(address);
 
         let cursor_key = (host_ip, protocol, range.published);

@@ -111,8 +111,9 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
     Ok(networks)
 }
 
-/// Reserves a sandbox's ports again. The rules forward to the container even if another process has
-/// bound a port.
+/// Reserves a sandbox's host ports again. While the daemon was down, another process may have bound
+/// one of them. That failure is only logged, because the rules forward the port's traffic to the
+/// container with or without a reservation.
 fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
     let mut reservations = Vec::new();
     let mut failures = Vec::new();

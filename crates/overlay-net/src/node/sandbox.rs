@@ -163,7 +163,8 @@ impl NodeNet {
         drop(ids);
         let mut sandbox = SandboxState::new(record);
 
-        // A generated interface name must not take one that a later attachment requests.
+        // Collect the interface names that attachments request explicitly, so that an earlier
+        // attachment is not given one of them as its generated name.
         let mut reserved = Vec::new();
         for attachment in &config.attachments {
             if let InterfaceName::Exact(name) = &attachment.interface.name {
@@ -390,7 +391,8 @@ impl NodeNet {
             let network = &attachment.network_id;
             let address = attachment.address;
 
-            // If a new sandbox has the address already, the flows may be its own.
+            // A new sandbox may have taken the address in the meantime. Its flows must not be
+            // deleted.
             let is_reused = self.inner.state.lock().await.address_owner(network, address).is_some();
             if !is_reused {
                 let address = require_ipv4("address", address)?;

@@ -73,8 +73,8 @@ impl HostRules {
         self.add_sets(&mut batch);
 
         batch.add_base_chain("prerouting", PREROUTING);
-        // A neighbor can send packets to 127.0.0.1. The kernel drops them only if they are not
-        // translated.
+        // A machine on the same link can send packets to 127.0.0.1. The kernel drops such packets
+        // unless they are translated, so they must skip the rules for published ports.
         batch.add_rule("prerouting", &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
         self.add_dnat_rules(&mut batch, "prerouting", Rule::new().iifname_prefix(UPLINK_PREFIX));
 

@@ -69,8 +69,8 @@ pub(crate) struct BaseConfig {
     pub uplink: Option<Ipv4Addr>,
     /// Whether traffic to the host keeps the container's source address.
     pub is_routed: bool,
-    /// Name of the link to the other nodes. Ingress network only.
-    pub ingress_link: Option<String>,
+    /// Name of the trunk, the link to the other nodes. Set only for the ingress network.
+    pub ingress_trunk: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
     pub gateway_dnat: Option<(Ipv4Addr, Ipv4Addr)>,
     /// Addresses that may exchange packets only through the uplink.
@@ -102,7 +102,7 @@ impl NetworkRules {
         batch.add_map(INGRESS_MAP, PROTOCOL_PORT, VERDICT);
         batch.add_map(HOST_PORTS_MAP, PROTOCOL_PORT, ADDRESS_PORT);
         batch.add_set(HAIRPIN_SET, ADDRESS_PAIR);
-        if self.base.ingress_link.is_some() {
+        if self.base.ingress_trunk.is_some() {
             ingress::add_sets(&mut batch);
         }
 
@@ -146,7 +146,7 @@ impl Default for BaseConfig {
             node_address: Ipv4Addr::UNSPECIFIED,
             uplink: None,
             is_routed: false,
-            ingress_link: None,
+            ingress_trunk: None,
             gateway_dnat: None,
             isolated_range: None,
         }
@@ -163,7 +163,7 @@ impl BaseConfig {
         batch.add_base_chain("prerouting", PREROUTING);
         batch.add_base_chain("postrouting", POSTROUTING);
         self.add_dnat_rules(batch);
-        self.add_snat_rules(batch);
+        self.add_return_path_rules(batch);
     }
 
     /// Translates published ports, the gateway address and virtual IPs to their destinations.
@@ -187,15 +187,16 @@ impl BaseConfig {
         batch.add_rule("prerouting", &Rule::new().load_daddr().vmap(VIPS_MAP));
     }
 
-    /// Makes replies return through this namespace, and adds the chains of the ingress network.
-    fn add_snat_rules(&self, batch: &mut Batch) {
+    /// Makes replies return through this namespace. Most networks translate the source address for
+    /// that. The ingress network preserves the client's address and uses the rules of [`ingress`].
+    fn add_return_path_rules(&self, batch: &mut Batch) {
         if let Some(uplink) = self.uplink
             && !self.is_routed
         {
             batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
 
-        if let Some(trunk) = &self.ingress_link {
+        if let Some(trunk) = &self.ingress_trunk {
             ingress::add_rules(batch, trunk, self.node_address);
         } else if self.uplink.is_some() {
             // If the client address overlaps the subnet, the container's reply would not return

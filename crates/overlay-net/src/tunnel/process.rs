@@ -23,19 +23,27 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Process {
     instance: Instance<Request>,
     started_at: Instant,
-    /// Desired mesh and its digest, or `None` until a manager has sent the peers.
-    mesh: Option<(u64, protocol::Mesh)>,
+    /// Desired mesh, or `None` until a manager has sent the peers.
+    mesh: Option<DesiredMesh>,
     /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been
     /// applied yet.
     networks: BTreeMap<u32, Option<Network>>,
 }
 
 #[derive(Debug)]
+struct DesiredMesh {
+    config: protocol::Mesh,
+    digest: u64,
+}
+
+#[derive(Debug)]
 struct Network {
     table: protocol::Network,
     digest: u64,
-    /// Interface index and namespace of the TAP device.
-    device: (u32, NetNs),
+    /// Interface index of the TAP device.
+    tap_index: u32,
+    /// The namespace that contains the TAP device.
+    ns: NetNs,
 }
 
 impl Process {
@@ -46,13 +54,15 @@ impl Process {
     }
 
     pub fn set_mesh(&mut self, mesh: protocol::Mesh) -> Result<()> {
-        self.mesh = Some((digest(&mesh), mesh));
+        self.mesh = Some(DesiredMesh { digest: digest(&mesh), config: mesh });
         self.reconcile().map(drop)
     }
 
+    /// Sets a network. `device` is the interface index and the namespace of its TAP device.
     pub fn set_network(&mut self, table: protocol::Network, device: (u32, NetNs)) -> Result<()> {
+        let (tap_index, ns) = device;
         let digest = digest(&table);
-        self.networks.insert(table.vni, Some(Network { table, digest, device }));
+        self.networks.insert(table.vni, Some(Network { table, digest, tap_index, ns }));
         self.reconcile().map(drop)
     }
 
@@ -94,10 +104,12 @@ impl Process {
             status = request(&mut self.instance, &Request::Status)?;
         }
 
-        if let Some((digest, mesh)) = &self.mesh
-            && status.mesh != *digest
+        // The process reports only the digest of the mesh that it has.
+        let reported_mesh_digest = status.mesh;
+        if let Some(mesh) = &self.mesh
+            && mesh.digest != reported_mesh_digest
         {
-            status = request(&mut self.instance, &Request::Mesh(mesh.clone()))?;
+            status = request(&mut self.instance, &Request::Mesh(mesh.config.clone()))?;
         }
 
         let reported = status.networks.clone();
@@ -110,13 +122,12 @@ impl Process {
             }
 
             // The process does not have this TAP device open, for example because it was recreated.
-            let (device, ns) = &network.device;
-            if current.device != *device {
+            if current.device != network.tap_index {
                 let name = naming::vxlan(vni);
                 let operation = format!("open link {name}");
-                let file =
-                    ns.run_blocking(move || tap::open_or_create(&name))?.context(|| operation)?;
-                let attach = Request::Tap { vni, device: *device };
+                let opened = network.ns.run_blocking(move || tap::open_or_create(&name))?;
+                let file = opened.context(|| operation)?;
+                let attach = Request::Tap { vni, device: network.tap_index };
                 status = request_with_files(&mut self.instance, &attach, &[file.as_fd()])?;
             }
         }

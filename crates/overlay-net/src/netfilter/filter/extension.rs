@@ -120,8 +120,8 @@ fn conntrack(info: &[u8]) -> Option<Vec<Condition>> {
     let states = read_u16(info, CONNTRACK_STATE_MASK)?.to_ne_bytes();
     let is_negated = read_u16(info, CONNTRACK_INVERT_FLAGS)? & XT_CONNTRACK_STATE != 0;
 
-    // The condition tests that none of the state bits is set, which is what `! --ctstate` means.
-    // The plain `--ctstate` is therefore the inverted condition.
+    // A condition can only test for equality, so this one tests that none of the listed states is
+    // set. That is the meaning of `! --ctstate`, and a plain `--ctstate` is its inverse.
     let no_states = 0_u16.to_ne_bytes();
     Some(vec![Condition::masked(Field::ExtensionState, &states, &no_states, !is_negated)])
 }

@@ -51,8 +51,8 @@ const EXTENSION_NAME: Range<usize> = 2..31;
 const EXTENSION_REVISION: usize = 31;
 /// Offset of the data that follows the header of a match or target.
 const EXTENSION_DATA: usize = 32;
-/// Verdicts of the standard target, which has an empty name. They are encoded as negative numbers,
-/// because any other value is the offset of the entry to jump to.
+/// Verdicts of the standard target, which has an empty name. They are encoded as `-VERDICT - 1`,
+/// because a value that is not negative is the offset of the entry to jump to.
 const DROP: i32 = -libc::NF_DROP - 1;
 const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
 const RETURN: i32 = -libc::NF_REPEAT - 1;
@@ -83,7 +83,8 @@ pub(crate) fn read_table() -> io::Result<Option<Table>> {
     let mut info = new_request(GETINFO_LEN);
     get_socket_option(&socket, IPT_SO_GET_INFO, &mut info)?;
 
-    // The first request reports the size of the entries, which the second one must repeat.
+    // `IPT_SO_GET_INFO` has reported the size of the entries. The request for the entries must
+    // state the same size.
     let size = read_u32(&info, GETINFO_SIZE);
     let mut entries = new_request(GET_ENTRIES_LEN + size as usize);
     entries[GET_ENTRIES_SIZE..GET_ENTRIES_SIZE + 4].copy_from_slice(&size.to_ne_bytes());
@@ -133,6 +134,7 @@ fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
         chain.hook = *hook;
         let verdict =
             parse_verdict(entry, |offset| starts.get(&offset).map(|(name, _)| name.clone()));
+        // Legacy rules are numbered from 1.
         let handle = chain.rules.len() as u64 + 1;
         chain.rules.push(Rule { handle, conditions: parse_conditions(entry), verdict });
     }
@@ -174,6 +176,7 @@ fn parse_conditions(entry: &[u8]) -> Vec<Condition> {
             conditions.push(Condition::masked(field, mask, &entry[value], is_inverted));
         }
     }
+    // Protocol 0 matches any protocol.
     if let Some(protocol) = read_u16(entry, ENTRY_PROTOCOL)
         && protocol != 0
     {

@@ -86,7 +86,8 @@ impl Table {
         // Record the ignored chain as already evaluated, with the result of an empty chain.
         let visited = HashMap::from([(ignored, Exits::RETURNS)]);
         let mut evaluation = Evaluation { table: self, packet, uncertain, visited };
-        let exits = evaluation.chain(chain, 0);
+        let initial_depth = 0;
+        let exits = evaluation.chain(chain, initial_depth);
 
         let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
         // A packet that returns from a base chain is subject to its policy.
@@ -119,6 +120,7 @@ impl<'a> Evaluation<'a> {
         let mut exits = Exits::default();
         for rule in rules {
             let Some(verdict) = &rule.verdict else { continue };
+            // A rule that only may match adds its exits, but the packet can also get past it.
             let is_certain = match self.packet.matches(rule) {
                 Some(true) => true,
                 None if self.uncertain == Uncertain::Allow => false,

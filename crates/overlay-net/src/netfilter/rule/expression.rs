@@ -10,7 +10,7 @@ use crate::netlink::message::Buffer;
 /// The first 4-byte register. Longer values and concatenations continue in the following registers.
 pub(super) const FIRST_REGISTER: u32 = libc::NFT_REG32_00 as u32;
 pub(super) const VERDICT_REGISTER: u32 = libc::NFT_REG_VERDICT as u32;
-// Positions of the further parts of a concatenation, counted from [`FIRST_REGISTER`].
+// Positions of the second and third part of a concatenation, counted from [`FIRST_REGISTER`].
 pub(super) const SECOND: u32 = 1;
 pub(super) const THIRD: u32 = 2;
 

@@ -5,8 +5,9 @@ use super::Rule;
 use super::expression::{FIRST_REGISTER, TCP_FLAGS, TCP_SYN};
 
 const TCP_RST: u8 = 0x04;
-/// Kind of the TCP maximum segment size option, followed by the offset and length of its value.
+/// Kind of the TCP maximum segment size option.
 const TCP_OPTION_MSS: u8 = 2;
+// Offset and length of the size within that option, in bytes.
 const MSS_OFFSET: u32 = 2;
 const MSS_LENGTH: u32 = 2;
 

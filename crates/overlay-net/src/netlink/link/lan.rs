@@ -24,8 +24,9 @@ impl Links {
     ) -> Result<()> {
         let message = lan_message(name, self.index(parent).await?, kind, mac, target);
         let driver = kind.driver();
-        let result =
-            self.add_optional(message, driver, || format!("add {driver} link on {parent}")).await;
+        let result = self
+            .add_module_link(message, driver, || format!("add {driver} link on {parent}"))
+            .await;
         match result {
             Err(error) if error.errno() == Some(libc::EBUSY) => Err(NetError::Invalid(format!(
                 "cannot add a {driver} link on {parent}: it is a port of a bridge or bond, or has \
@@ -41,9 +42,10 @@ impl Links {
         // looks up the link type, and loads its module, before it rejects the parent.
         let any_mac = None;
         let message = lan_message("probe%d", UNUSED_INDEX, kind, any_mac, &self.ns);
-        // Errors that would name the operation are discarded.
+        // Only `KernelFeature` is returned, and its message does not name the operation, so the
+        // description can be empty.
         let no_description = String::new;
-        match self.add_optional(message, kind.driver(), no_description).await {
+        match self.add_module_link(message, kind.driver(), no_description).await {
             Err(error @ NetError::KernelFeature { .. }) => Err(error),
             _ => Ok(()),
         }
@@ -52,14 +54,14 @@ impl Links {
     /// Creates an 802.1Q subinterface of the link `base`, marks it as managed and brings it up.
     pub(crate) async fn add_vlan(&self, name: &str, base: u32, id: u16) -> Result<()> {
         let message = LinkVlan::new(name, base, id).up().build();
-        self.add_optional(message, "8021q", || format!("add VLAN link {name}")).await?;
+        self.add_module_link(message, "8021q", || format!("add VLAN link {name}")).await?;
         self.mark_managed(name).await
     }
 
     /// Creates a dummy link, marks it as managed and brings it up.
     pub(crate) async fn add_dummy(&self, name: &str) -> Result<()> {
         let message = LinkDummy::new(name).up().build();
-        self.add_optional(message, "dummy", || format!("add dummy link {name}")).await?;
+        self.add_module_link(message, "dummy", || format!("add dummy link {name}")).await?;
         self.mark_managed(name).await
     }
 
@@ -74,8 +76,9 @@ impl Links {
         self.modify(message, || format!("set alias of link {name}")).await
     }
 
-    /// Creates a link whose type is provided by the kernel module `module`.
-    async fn add_optional(
+    /// Creates a link whose type is provided by the kernel module `module`. Fails with
+    /// [`NetError::KernelFeature`] if the kernel lacks that module.
+    async fn add_module_link(
         &self,
         message: LinkMessage,
         module: &'static str,
@@ -83,6 +86,7 @@ impl Links {
     ) -> Result<()> {
         match self.add(message, operation).await {
             Err(error) if error.errno() == Some(libc::EOPNOTSUPP) => {
+                // The kernel's build option is named after the module, except for VLANs.
                 let option = if module == "8021q" { "VLAN_8021Q" } else { module };
                 Err(NetError::KernelFeature { module, option: option.to_uppercase() })
             }

@@ -109,7 +109,8 @@ impl Selector {
 
         let priority = match self {
             Self::Unmarked => {
-                encode_mark(body, 0);
+                let no_mark = 0;
+                encode_mark(body, no_mark);
                 PRIORITY_UNMARKED
             }
             Self::Mark(number) => {
@@ -214,6 +215,8 @@ fn parse_rule(body: &[u8]) -> Option<Selector> {
         }
     }
 
+    // Recognize this crate's rules by their priority and table. The table of a mark is the base
+    // plus that mark.
     match (priority, table) {
         (PRIORITY_UNMARKED, TABLE_MAIN) => Some(Selector::Unmarked),
         (PRIORITY_SELECTED, SOURCE_TABLE) => source.map(Selector::Source),

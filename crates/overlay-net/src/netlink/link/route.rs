@@ -155,6 +155,7 @@ pub(super) fn set_in_table(
 
 /// Deletes the route to a prefix from `table` if it exists.
 pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io::Result<()> {
+    // Only the destination and the table identify the route, so any target serves as a template.
     let mut message = table_message(Route::Unreachable, to, table);
     // Unspecified values match any route, regardless of its origin.
     message.header.protocol = RouteProtocol::Unspec;

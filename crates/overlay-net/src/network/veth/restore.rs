@@ -109,6 +109,7 @@ impl VethLink<'_> {
             && let Some(subnet) = self.network.ipv6
         {
             self.configure_ipv6(container, &self.interface, subnet).await?;
+            // `configure_ipv6` restores only the derived address, so add the secondary ones too.
             for address in self.attachment.extra.iter().filter(|address| address.is_ipv6()) {
                 container.add_host_address(link, *address).await?;
             }

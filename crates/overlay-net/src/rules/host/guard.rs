@@ -83,8 +83,9 @@ impl DataPath {
         // Reverse path check: a frame with a node's address must arrive on the link that routes to
         // that node.
         batch.add_rule("guard", &self.incoming_frame().saddr_has_no_reverse_path().drop());
-        // Container traffic is masqueraded to its node's address, so accept frames only on the
-        // data-path address.
+        // A container on a peer could send a frame to another address of this host. Its source
+        // would be masqueraded to its node's address and pass the checks above, so accept frames
+        // only on the data-path address.
         batch.add_rule("guard", &self.incoming_frame().daddr_is_not(self.address).drop());
 
         // Frames that this host would forward to a node originate from containers or virtual

@@ -83,13 +83,13 @@ pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) 
 fn add_proxy_rules(batch: &mut Batch, node_address: Ipv4Addr) {
     batch.add_base_chain("output", OUTPUT_HOOK);
     batch.add_rule("output", &Rule::new().ct_state_new().oifname(UPLINK_PEER).reject());
-    // The kernel selects the gateway address, which all nodes have, so replies from another node
-    // would not return.
+    // The kernel gives the proxy's connections the gateway address as their source. Every node has
+    // that address, so a task on another node would reply to its own node. Use this node's address.
     batch.add_rule("postrouting", &Rule::new().tcp().sent_by_process().snat_to(node_address));
 }
 
 pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) {
-    if new.base.ingress_link.is_none() {
+    if new.base.ingress_trunk.is_none() {
         return;
     }
 

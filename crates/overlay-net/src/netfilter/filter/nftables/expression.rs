@@ -129,7 +129,7 @@ fn load(expression: &str, data: &[u8]) -> Option<Operand> {
         },
     };
 
-    // The three expressions use the same attribute number for the destination register.
+    // `NFTA_CT_DREG` and `NFTA_PAYLOAD_DREG` have the same number as `NFTA_META_DREG`.
     if find_int(data, NFTA_META_DREG)? != libc::NFT_REG_1 {
         return None;
     }
@@ -243,6 +243,7 @@ fn set_ranges(elements: &[Element]) -> impl Iterator<Item = (ByteRange, &Element
 fn predecessor(mut number: Vec<u8>) -> Vec<u8> {
     for byte in number.iter_mut().rev() {
         *byte = byte.wrapping_sub(1);
+        // A byte that wrapped around borrows from the next more significant one.
         if *byte != u8::MAX {
             break;
         }
