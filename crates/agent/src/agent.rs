@@ -339,8 +339,9 @@ pub async fn remove_containers(engine: &Engine) -> Vec<EngineError> {
     failures
 }
 
-/// Lifts all fences and deletes incomplete copies when the node leaves its cluster. Active copies
-/// become ordinary volumes.
+/// Ends the moves and restores in progress when the node leaves its cluster. Lifts the fences,
+/// which keep containers from using a volume during an operation, and deletes the incomplete
+/// copies. Active copies become ordinary volumes.
 pub async fn end_volume_operations(engine: &Engine) -> Result<(), EngineError> {
     let copies = engine.volumes().copies().await?;
     for (name, copy) in copies.active {
@@ -349,6 +350,7 @@ pub async fn end_volume_operations(engine: &Engine) -> Result<(), EngineError> {
         }
     }
 
+    // A staged copy is sealed once it has all of its data.
     for (id, is_sealed) in copies.staged {
         if !is_sealed {
             engine.volumes().delete_copy(&id).await?;
@@ -384,7 +386,8 @@ impl ActorSupervisor<'_> {
         usage
     }
 
-    /// Spawns the actors of the HTTP proxy, which observe the same state as the doctor.
+    /// Spawns the actors of the HTTP proxy. `doctor` only serves as the holder of the handles that
+    /// they need.
     fn spawn_http_proxy(&self, doctor: &Doctor, cancel: &CancellationToken) {
         let proxy = doctor.http_proxy.clone();
         let inputs = http_proxy::Inputs {
@@ -398,6 +401,7 @@ impl ActorSupervisor<'_> {
         self.spawn("wake requests", proxy.forward_wake_requests(session, cancel.child_token()));
     }
 
+    /// Spawns `actor`, and a second task that publishes a fatal error if the actor panics.
     fn spawn(&self, name: &'static str, actor: impl Future<Output = ()> + Send + 'static) {
         let actor = tokio::spawn(actor);
         let fatal = self.fatal_error.clone();

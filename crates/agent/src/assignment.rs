@@ -180,7 +180,7 @@ impl Assignments {
     /// Returns the HTTP port and the HTTPS port if this node runs the HTTP proxy.
     pub fn proxy_ports(&self) -> Option<[u16; 2]> {
         let settings = self.http.settings.as_ref()?;
-        // The managers have validated the range.
+        // The managers have validated that the ports fit in 16 bits, so the fallback is unused.
         Some(settings.ports().map(|port| port.try_into().unwrap_or(u16::MAX)))
     }
 
@@ -201,6 +201,7 @@ impl Assignments {
     }
 }
 
+/// Records in `templates` whether the secret or config `id` is a template.
 fn set_template<T>(templates: &mut BTreeSet<IdBuf<T>>, id: &Id<T>, is_template: bool) {
     if is_template {
         templates.insert(id.to_owned());

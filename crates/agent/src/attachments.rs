@@ -212,7 +212,7 @@ impl Attachments {
         let agent = self.shared.agent.borrow().clone();
         let connection = agent.and_then(|agent| agent.session.borrow().connection.clone());
         if let Some(connection) = connection {
-            // On timeout, the addresses are released when the node is removed.
+            // If this call times out, the managers release the addresses when they remove the node.
             let _ = timeout(FINAL_SYNC_TIMEOUT, self.sync_all(&connection)).await;
         }
     }
@@ -399,6 +399,7 @@ impl Attachments {
     }
 }
 
+/// Returns whether the rejection is about `attachment`.
 fn refers_to(rejected: &swarm_rpc::RejectedAttachment, attachment: &ContainerAttachment) -> bool {
     rejected.container_id == attachment.container_id && rejected.network_id == attachment.network_id
 }

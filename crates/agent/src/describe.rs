@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 /// Nano-CPUs per CPU.
 const NANO_CPUS_PER_CPU: i64 = 1_000_000_000;
-/// Memory changes are reported only if they exceed `1 / MEMORY_CHANGE_DIVISOR` of the total,
-/// because VM ballooning causes frequent small changes.
+/// A change of the total memory is reported only if it exceeds the previous total divided by this
+/// number (about 1.6%), because VM ballooning causes frequent small changes.
 const MEMORY_CHANGE_DIVISOR: u64 = 64;
 const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 

@@ -15,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Polling interval. Short enough to detect a disk filling at 100 MB/s before it is full.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// Under pressure, the free space is reported again once it has changed by more than the reported
+/// amount divided by this number (25%).
+const FREE_SPACE_CHANGE_DIVISOR: u64 = 4;
 
 /// Monitors the filesystems of `dirs` until canceled. The receiver reports the filesystem under the
 /// most pressure.
@@ -41,7 +44,8 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
     receiver
 }
 
-/// Returns the free space of the fullest filesystem, and refills reserves where possible.
+/// Refills the space reserved for critical writes on each filesystem, where possible, and returns
+/// the free space of the fullest one.
 fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
     let mut disks = BTreeMap::new(); // One directory per device.
     for dir in dirs {
@@ -74,8 +78,9 @@ fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
         return true;
     }
 
-    let free_bytes_change = space.free_bytes.abs_diff(reported.free_bytes);
-    space.level() > Level::Normal && free_bytes_change > reported.free_bytes / 4
+    let change = space.free_bytes.abs_diff(reported.free_bytes);
+    let is_significant = change > reported.free_bytes / FREE_SPACE_CHANGE_DIVISOR;
+    space.level() > Level::Normal && is_significant
 }
 
 fn to_proto(space: &DiskSpace) -> DiskPressure {

@@ -41,7 +41,8 @@ use crate::networks::Networks;
 use crate::session_state::SessionState;
 use crate::tasks::status_queue::StatusQueue;
 
-/// Delay before failed checks are repeated. Long enough for a change to reach every node.
+/// Delay before checks that found a problem are repeated. Long enough for a change to reach every
+/// node.
 const RECHECK_DELAY: Duration = Duration::from_millis(700);
 
 /// Returns the checks and probes of the agent.
@@ -82,9 +83,9 @@ impl Doctor {
     pub async fn diagnose(&self) -> NodeDiagnosis {
         let mut report = self.run(Depth::ChecksAndProbes).await;
 
-        // Many problems are transient while tasks start and stop, so they must persist in a second
-        // run. If a check itself has failed, it may have timed out, and a second timeout would take
-        // longer than the caller waits.
+        // Many problems are transient while tasks start and stop, so only those of a second run are
+        // reported. There is no second run if a check could not be completed: it may have timed
+        // out, and a second timeout would take longer than the caller waits.
         let has_failed_check =
             report.problems.iter().any(|problem| problem.code == CHECK_FAILED.code);
         if !report.problems.is_empty() && !has_failed_check {
@@ -92,7 +93,7 @@ impl Doctor {
             report = self.run(Depth::ChecksAndProbes).await;
         }
 
-        // Viewers and other nodes can read a diagnosis.
+        // Clients with the `viewer` role and other nodes can read a diagnosis.
         withhold_admin_details(&mut report.problems);
         NodeDiagnosis {
             node_id: self.node_id.to_string(),

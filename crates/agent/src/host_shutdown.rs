@@ -24,8 +24,8 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Handle for stopping the node's tasks. Clones share state.
 #[derive(Clone)]
 pub struct HostShutdown {
-    /// Canceled to make the session report the shutdown. Both tokens serve as flags that can be
-    /// awaited: canceling one sets it permanently.
+    /// Canceled to make the session report the shutdown. This token and `gave_up` serve as flags
+    /// that can be awaited: canceling one sets it permanently.
     pub(crate) announced: CancellationToken,
     pub(crate) gate: ShutdownGate,
     /// Canceled once the managers have failed to respond, so that the timeout applies only once.
@@ -76,7 +76,8 @@ impl HostShutdown {
         let _ = self.gave_up.run_until_cancelled(timeout(MANAGER_TIMEOUT, reported)).await;
     }
 
-    /// Returns whether the node has a session with managers that have recorded the shutdown.
+    /// Waits until the node has a session with managers that have recorded the shutdown. Returns
+    /// `false` if that does not happen in time.
     async fn wait_for_managers(&self) -> bool {
         let mut session = self.session.clone();
         let recorded = async {

@@ -58,9 +58,11 @@ pub struct HttpProxy {
 }
 
 struct Shared {
-    /// Locked only on blocking threads.
+    /// Locked only on blocking threads, because the supervisor's methods block.
     supervisor: Mutex<ProxySupervisor>,
+    /// Notified when a process of the proxy exits.
     exited: Arc<Notify>,
+    /// Receives the IDs of the services that the proxy wants the managers to wake.
     wake_requests: UnixDatagram,
     traffic: Mutex<TrafficBuffer>,
     state: watch::Sender<ProxyState>,
@@ -199,6 +201,7 @@ impl HttpProxy {
                 .borrow()
                 .as_ref()
                 .is_some_and(|latest| latest.http.settings.is_some());
+            // Without a proxy to run, stop or repair, only an event can require another pass.
             let is_unused = !is_assigned && report.process_count == 0 && report.errors.is_empty();
             let interval = polling.next_interval(report);
 
@@ -219,7 +222,7 @@ impl HttpProxy {
     async fn reconcile(&self, inputs: &mut Inputs, is_shutting_down: bool) -> Report {
         let latest = inputs.assignments.borrow_and_update().clone();
         let applied = latest.as_deref().map(AppliedVersion::of).unwrap_or_default();
-        let is_disk_full =
+        let is_disk_critical =
             matches!(inputs.disk_pressure.borrow().level(), Level::Critical | Level::Full);
 
         let shared = self.shared.clone();
@@ -227,15 +230,15 @@ impl HttpProxy {
         let reconciled = spawn_blocking(move || {
             let mut supervisor = shared.supervisor.lock();
             if is_shutting_down {
-                // The node's tasks stop next, and must wait for the requests in progress. The
-                // retiring proxy therefore still gets the latest configuration, if there is one.
+                // The node's tasks stop next, and wait until the proxy has no requests to them. So
+                // even a proxy that is retiring gets the latest configuration, if there is one.
                 let config = latest.as_ref().map(|latest| &latest.http);
                 let assigned_config = config.filter(|config| config.settings.is_some());
                 return supervisor.retire(assigned_config);
             }
 
             match latest {
-                Some(latest) => apply(&mut supervisor, &latest, &networks, is_disk_full),
+                Some(latest) => apply(&mut supervisor, &latest, &networks, is_disk_critical),
                 // No assignments have arrived yet, so a previous daemon's proxy is left unchanged.
                 None => supervisor.observe(),
             }
@@ -283,7 +286,7 @@ fn apply(
     supervisor: &mut ProxySupervisor,
     assignments: &Assignments,
     networks: &Networks,
-    is_disk_full: bool,
+    is_disk_critical: bool,
 ) -> Report {
     let Some([http, https]) = assignments.proxy_ports() else {
         // The proxy is not assigned to this node.
@@ -292,13 +295,13 @@ fn apply(
     };
 
     let mut config = assignments.http.clone();
-    if is_disk_full && let Some(settings) = &mut config.settings {
+    if is_disk_critical && let Some(settings) = &mut config.settings {
         Arc::make_mut(settings).access_log = false;
     }
 
     // A missing namespace is an error only after the networks of this session have been applied.
-    // Check that first: in the other order, networks that are applied between the two reads would
-    // cause a false error.
+    // Read that state before the namespace. In the other order, networks that are applied between
+    // the two reads would cause a false error.
     let are_networks_applied = networks.applied().borrow().session_id == assignments.session_id;
     let namespace = networks.ingress_namespace(assignments);
     let namespace = namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok());

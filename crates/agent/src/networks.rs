@@ -60,7 +60,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 struct LastApplied {
     dns_records: HashMap<IdBuf<Network>, dns::zone::NetworkRecords>,
     tables: HashMap<IdBuf<Network>, NetworkTable>,
-    /// Version of the assignments and time of the last apply, unless a part of it failed.
+    /// Version of the assignments and time of the last apply. `None` forces the next one.
     completed: Option<(AppliedVersion, Instant)>,
 }
 
@@ -85,6 +85,7 @@ struct Shared {
     node_id: IdBuf<Node>,
     listen_addr: Option<SocketAddr>,
     sandboxes: Sandboxes,
+    /// The networks that are up, and the tasks that use each.
     ref_counts: NetworkRefs,
     /// Version of the assignments that was last applied.
     applied: watch::Sender<AppliedVersion>,
@@ -249,6 +250,7 @@ impl Networks {
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
+        // The two other loops end when the apply loop does.
         let shutdown = CancellationToken::new();
         let watched = assignments.clone();
         let apply = async {
@@ -294,8 +296,9 @@ impl Networks {
                 () = self.shared.reapply.notified() => {}
                 () = sleep(REPAIR_INTERVAL) => continue,
             }
-            // Something has changed, so the next iteration must apply everything. After the repair
-            // timer, which skips this line, it does so only if the last apply failed or is old.
+            // Something has changed, so force the next iteration to apply everything. The repair
+            // timer skips this line: it causes a full apply only if the last one failed or is older
+            // than `RESYNC_INTERVAL`.
             last_applied.completed = None;
         }
     }
@@ -335,8 +338,8 @@ impl Networks {
             let outcome = self.apply_network(assignments, network, last_applied).await;
             is_complete &= outcome.is_ok();
 
-            // Update DNS records after the routes to their addresses. The next repair retries on
-            // failure.
+            // Update the DNS records after the network's table, so that no name resolves to an
+            // address without a route. A failure is retried after `REPAIR_INTERVAL`.
             if let Err(error) = self.apply_dns_records(assignments, network, last_applied).await {
                 is_complete = false;
                 tracing::warn!(
@@ -442,11 +445,12 @@ impl Networks {
         spec: SandboxSpec,
     ) -> Result<Sandbox, NetworksError> {
         let ids: BTreeSet<_> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
-        // Networks being detached remain referenced until the detach completes.
+        // Add the new references now, but drop the old ones only after the sandbox has left those
+        // networks, so that they are not removed while it is still attached.
         self.shared.ref_counts.acquire(task_id, &ids);
         if !spec.resumed {
-            // The address is missing if this node allocates it. The wait checks no address in such
-            // a network, so any placeholder will do.
+            // The address is missing if this node allocates it. `wait_ready` knows no subnets for
+            // such a network and ignores the address, so a placeholder is sufficient.
             let targets: Vec<_> = spec
                 .attachments
                 .iter()

@@ -54,8 +54,8 @@ const MAX_MESSAGE_SIZE: usize = 64 << 20;
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// Heartbeat period until the managers have recorded a host shutdown. They store at most one
-/// heartbeat per second.
+/// Heartbeat period during a host shutdown, until the managers have recorded it. They store at most
+/// one change per second, so they may discard the first announcement.
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Inputs of a session, and the channels on which it publishes updates from the managers.
@@ -92,8 +92,8 @@ impl SessionConfig {
         }
     }
 
-    /// Resolves when a heartbeat must report a host shutdown that the managers have not recorded
-    /// yet.
+    /// Resolves when a heartbeat must announce a host shutdown: as soon as the shutdown begins, and
+    /// then every `ANNOUNCE_PERIOD` until the managers have recorded it.
     async fn announcement_due(&self) {
         if !self.shutting_down.is_cancelled() {
             return self.shutting_down.cancelled().await;
@@ -113,7 +113,8 @@ impl SessionConfig {
 /// membership.
 pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     let mut backoff = BACKOFF.delays();
-    let mut picker = ManagerPicker::new(rand::random::<u32>() as usize);
+    let random_offset = rand::random::<u32>() as usize;
+    let mut picker = ManagerPicker::new(random_offset);
     let mut manager_addrs = config.managers.clone();
 
     loop {
@@ -211,7 +212,8 @@ async fn run_session(
     }
 }
 
-/// Leaves the result of each run for the next heartbeat, which a slow check must not delay.
+/// Runs the node's checks periodically and stores each report in `unsent` for the next heartbeat.
+/// The heartbeat loop does not run them itself, because a slow check would delay it.
 async fn run_checks(doctor: &Doctor, unsent: &Mutex<Option<ProblemReport>>) -> Infallible {
     loop {
         let report = doctor.report().await;
@@ -279,7 +281,8 @@ async fn send_heartbeats(
     let mut usage = config.usage.latest.clone();
     let mut proxy_error = config.http_proxy.error();
 
-    // The managers would mistake the traffic since the previous session for that of one period.
+    // Discard the traffic that was counted while there was no session. The managers would mistake
+    // it for the traffic of a single heartbeat period.
     config.http_proxy.take_traffic().await;
 
     let mut described_at = Instant::now();
@@ -304,7 +307,8 @@ async fn send_heartbeats(
         if has_description_changed || must_repeat_description || is_description_due {
             description = Some(config.describe().await);
             described_at = Instant::now();
-            // This description already has the host's state, so that needs no further heartbeat.
+            // The description includes the current host network, so a change that is still unseen
+            // need not trigger another heartbeat.
             host.mark_unchanged();
         }
 

@@ -13,8 +13,8 @@ use crate::session_state::Connection;
 
 /// Timeout for a single call, after which it is retried.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of attempts. The first may use a stale version, and an abandoned call may be
-/// applied between two attempts.
+/// Maximum number of attempts. An attempt is rejected if its base version is outdated, which
+/// happens after a restart, or if an earlier call that timed out is applied late.
 const MAX_ATTEMPTS: usize = 4;
 
 /// Last known state of the managers' attachment list.

@@ -22,8 +22,8 @@ use crate::networks::Networks;
 
 /// Timeout for a response from the local resolver.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of remote tasks per network above which a node checks a sample. Otherwise the packets of
-/// all nodes would grow with the square of the cluster's size.
+/// If a network has more remote tasks than this, a node checks only a sample of about this size.
+/// Otherwise the number of probe packets would grow with the square of the cluster's size.
 const MAX_REMOTE_TASKS: usize = 128;
 /// Maximum number of containers checked concurrently. Each check uses a thread.
 const MAX_CONCURRENCY: usize = 16;
@@ -83,6 +83,7 @@ pub(super) async fn check(
     let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
     for task in assignments.tasks.values().filter(|task| local_tasks.contains(task.id())) {
         let checks = plan_checks(assignments, monitor, task, local_id, &mut checked_networks);
+        // Each call adds one to the number of checks of that kind, which the report displays.
         for _ in &checks.names {
             report.count("names");
         }
@@ -114,7 +115,8 @@ pub(super) async fn check(
 }
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later
-/// containers check only their own service name.
+/// containers check only their own service name. `checked_networks` holds the networks that an
+/// earlier container checks completely, and receives those that this one does.
 fn plan_checks(
     assignments: &Assignments,
     monitor: &PathMonitor,
@@ -130,8 +132,8 @@ fn plan_checks(
             continue;
         }
 
-        let is_first_in_network = checked_networks.insert(network.id().to_owned());
-        if !is_first_in_network {
+        let is_covered_by_other_task = checked_networks.contains(network.id());
+        if is_covered_by_other_task {
             for endpoint in assignments.endpoints_on(network.id()) {
                 if endpoint.service_id() == task.service_id() {
                     checks.names.extend(expected_record(network, endpoint));
@@ -140,6 +142,7 @@ fn plan_checks(
             continue;
         }
 
+        checked_networks.insert(network.id().to_owned());
         for endpoint in assignments.endpoints_on(network.id()) {
             checks.names.extend(expected_record(network, endpoint));
             if ready_backends(endpoint).next().is_some() {
@@ -147,7 +150,8 @@ fn plan_checks(
             }
         }
 
-        // A broken path is already reported, so the tasks behind it are skipped.
+        // `paths::check` has already reported the nodes that do not reply, so their tasks are
+        // skipped.
         let unreachable = monitor.last_unreachable_peers(network.id());
         let backends = assignments
             .endpoints_on(network.id())
@@ -309,7 +313,9 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
     }
 }
 
+/// Reports the tasks on `network` that a local container cannot reach. `from` names that container.
 fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, report: &mut Report) {
+    // If many nodes are unreachable, the fault is probably in this container or on this node.
     if nodes.len() > MAX_LISTED {
         let hostnames = abbreviate(nodes.into_keys().collect());
         let object = Object::named("network", format!("{network}: tasks on {hostnames}"));
@@ -323,7 +329,8 @@ fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, repo
         return;
     }
 
-    // Unlike above, `from` is omitted, so that all nodes that observe the fault report one problem.
+    // The fault is probably on the other node. These messages do not name the local container, so
+    // that all nodes that observe the fault report the same problem.
     for (hostname, tasks) in nodes {
         let count = tasks.len();
         let first = tasks[0];

@@ -59,7 +59,8 @@ fn check_delivery(
         let object = Object::only("task status updates");
         let cause =
             format!("the managers have accepted no update from this node for {secs} s: {reason}");
-        // There is only one `managers` object, so it has no ID.
+        // `caused_by` refers to a problem by its kind and its object's ID. The `managers` object
+        // is the only one of its type, so its ID is empty.
         let managers_id = "";
         report
             .add(&TASK_STATUS_UNDELIVERED, object, cause, "check the swarmd log on this node")

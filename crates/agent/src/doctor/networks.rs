@@ -50,7 +50,7 @@ impl Probe<Doctor> for Connectivity {
                 );
             }
 
-            // The paths come first, because the tasks behind a broken path are not checked.
+            // Probe the paths first, because `containers::check` skips unreachable nodes.
             report.merge(paths::check(&node.path_monitor, &assignments).await);
             let local_id = &node.node_id;
             report.merge(

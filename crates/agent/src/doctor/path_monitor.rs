@@ -28,7 +28,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3600);
 const INTERVAL_PER_PEER: Duration = Duration::from_secs(10);
 /// Number of consecutive probes that a peer must miss before it is logged as unreachable.
 const FAILURE_THRESHOLD: usize = 3;
-/// Delay between those probes. Longer than a retransmission of the WireGuard handshake.
+/// Delay before a peer that missed a probe is probed again. Longer than the retransmission interval
+/// of the WireGuard handshake.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before the first probe, so that nodes started together have time to connect.
 const INITIAL_DELAY: Duration = Duration::from_secs(20);
@@ -195,6 +196,7 @@ fn with_jitter(delay: Duration) -> Duration {
     delay + (delay / 2).mul_f64(rand::random())
 }
 
+/// Returns whether the network is encrypted, which is assumed if it is unknown.
 fn is_encrypted(assignments: &Assignments, network_id: &Id<Network>) -> bool {
     let network = assignments.networks.get(network_id);
     network.and_then(|network| network.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted)

@@ -87,6 +87,7 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
 /// Adds a problem for each path, or a single one if many paths of the same networks have the same
 /// problem.
 fn summarize(problems: Problems, report: &mut Report) {
+    // Group the paths that have the same list of networks and the same problem description.
     let mut groups: BTreeMap<(String, String), Vec<PathProblem>> = BTreeMap::new();
     for (path, mut networks) in problems {
         networks.sort_unstable();

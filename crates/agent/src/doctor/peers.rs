@@ -22,9 +22,11 @@ use crate::assignment::Assignments;
 /// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network
 /// extends its probes. An unreachable node is detected earlier, by the timeouts of the connection.
 const PEER_TIMEOUT: Duration = Duration::from_secs(45);
-/// Number of peers that run their checks concurrently, because each one probes all other nodes.
+/// Number of peers that run their checks concurrently in a small cluster. There is a limit because
+/// each of them probes all other nodes.
 const MIN_CONCURRENT_PEERS: usize = 12;
-/// In a large cluster, the concurrency is raised so that the peers form at most this many groups.
+/// In a large cluster, the concurrency is raised to the number of peers divided by this number, so
+/// that the total duration is that of about this many requests.
 const MAX_PEER_GROUPS: usize = 4;
 /// Maximum tolerated clock skew. Larger values complicate log correlation and certificate
 /// validation.
@@ -95,7 +97,7 @@ impl Doctor {
 
         let mut response = DiagnoseResponse::default();
         for (id, (peer, result)) in results {
-            // The first comparison found no problems with the other peers.
+            // A peer that is not a suspect had no problems in the first comparison.
             if suspects.contains(&id) {
                 response.problems.extend(compare_peer(&assignments, &local, &peer, &result));
             }
@@ -195,6 +197,7 @@ fn compare_peer(
                 peer.listen_addr
             );
             let entry = report.add(&kind, object, error.to_string(), remedy);
+            // The managers may not have noticed yet that the node is down.
             if peer.ready {
                 entry.caused_by(&NODE_DOWN, &peer.id);
             }

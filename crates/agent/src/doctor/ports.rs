@@ -98,7 +98,7 @@ fn expected_open_ports(
     let peers: BTreeMap<&Id<Node>, _> =
         assignments.peers.iter().map(|(id, peer)| (&**id, peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
-    let next = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
+    let next_peer = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
 
     let mut open = Vec::new();
     for endpoint in assignments.endpoints.values() {
@@ -111,7 +111,7 @@ fn expected_open_ports(
             }
 
             // A port that is bound to one address is checked only by the node that has it.
-            if let Some(peer) = next
+            if let Some(peer) = next_peer
                 && port.host_ip.is_empty()
                 && is_expected_open(endpoint, port, peer.id())
             {
@@ -133,7 +133,8 @@ fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option
     }
 }
 
-/// Returns whether a ready task can serve the port on node `node_id`.
+/// Returns whether a ready task can serve the port on node `node_id`. A `local` port is served only
+/// by the tasks on that node.
 fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &Id<Node>) -> bool {
     endpoint
         .backends

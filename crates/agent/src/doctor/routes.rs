@@ -71,8 +71,8 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
     report
 }
 
-/// Returns each port to which requests are forwarded, with the address of one task. A task on this
-/// node is preferred.
+/// Returns the addresses to connect to: one task of the service, preferably on this node, combined
+/// with each port to which the service's routes forward requests.
 fn targets(
     service: &HttpServiceAssignment,
     is_local: impl Fn(&HttpBackend) -> bool,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use swarm_http_proxy::supervisor::Report;
 
-/// Bounds of the interval while requests to former backends are in progress. It grows, because a
-/// stream can stay open for long.
+/// Bounds of the interval while requests to former backends are in progress. The interval grows by
+/// a quarter each time, because a streaming response can stay open for a long time.
 const MIN_DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_DRAIN_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between attempts to correct an error, such as a port that is in use.
@@ -23,7 +23,8 @@ pub(super) struct Polling {
 impl Polling {
     /// Returns the time to wait after `report`.
     pub(super) fn next_interval(&mut self, report: Report) -> Duration {
-        // If the drain is unknown, the proxy did not respond and any backend may have requests.
+        // A task is draining while the proxy has requests to it although it is no longer a backend.
+        // `is_drain_unknown` means that the proxy did not respond, so any task may be draining.
         let previous = &self.report;
         let has_new_draining_task = !report.draining_tasks.is_subset(&previous.draining_tasks);
         let has_become_unknown = report.is_drain_unknown && !previous.is_drain_unknown;

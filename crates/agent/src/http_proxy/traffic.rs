@@ -46,8 +46,8 @@ impl TrafficBuffer {
         }
     }
 
-    /// Returns the traffic since the previous call. Active requests are repeated until the next
-    /// collection, so that a slow proxy does not appear idle.
+    /// Returns the traffic since the previous call. The number of active requests stays in the
+    /// buffer until the next collection, so that a proxy that responds slowly does not appear idle.
     pub(super) fn take(&mut self) -> Vec<HttpTraffic> {
         let mut report = Vec::new();
         for (key, total) in std::mem::take(&mut self.0) {

@@ -1,5 +1,5 @@
-//! Asks the managers to wake a service that has a request, or to keep it awake. The proxy asks
-//! again while requests wait.
+//! Asks the managers to wake a service that has a request, or to keep it awake. A failed call is
+//! not retried here, because the proxy asks again while requests wait.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

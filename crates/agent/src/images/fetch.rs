@@ -37,8 +37,8 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for a manager's response. The manager may have to wait for an election or for the
 /// cluster registry.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Maximum number of concurrent lookups in the image store. Each uses a thread, and all tasks of a
-/// burst begin with one.
+/// Maximum number of concurrent lookups in the image store. Each lookup uses a thread, and every
+/// task begins with one, so starting many tasks together would otherwise create many threads.
 const MAX_LOOKUPS: usize = 2;
 
 /// Image required by a task or a scan.
@@ -115,7 +115,8 @@ pub struct Fetcher {
     session: watch::Receiver<SessionState>,
     /// Lock per reference being fetched, so that tasks with the same image share a single fetch.
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
-    /// Shared by the exports in progress, so that one does not remove the image of another.
+    /// Each export in progress holds a read lock. A temporary image is removed only under the write
+    /// lock, so that one export does not remove the image that another is reading.
     exports: Arc<tokio::sync::RwLock<()>>,
     lookups: Arc<Semaphore>,
 }
@@ -244,6 +245,7 @@ impl Fetcher {
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
 
+        // A digest verifies the content, so a fast peer is preferred to the registry.
         if has_digest(request.reference)
             && let Some(image) =
                 self.fetch_from_peers(request, MinThroughput::FAST, &progress).await
@@ -262,6 +264,7 @@ impl Fetcher {
             Err(error) => error,
         };
 
+        // The registry has failed, so even a slow peer is acceptable.
         let fetched = self.fetch_from_peers(request, MinThroughput::SLOW, &progress).await;
         fetched.ok_or_else(|| FetchError::new(registry_error, request))
     }
@@ -312,6 +315,7 @@ impl Fetcher {
         }
     }
 
+    /// Returns the lock that serializes the fetches of `reference`. It exists while it is in use.
     fn lock_for(&self, reference: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);

@@ -63,7 +63,7 @@ impl Images for ImageService {
 
         let images = self.engine.images();
         let distribution = if local_only {
-            // A failure is final, because other nodes must not be asked.
+            // Return an error at once, so that the match below does not ask the other nodes.
             Ok(images.local_distribution(&reference, restriction).await.map_err(to_status)?)
         } else {
             images.resolve_distribution(&reference, auth, restriction).await
@@ -205,11 +205,11 @@ impl ImageService {
 
         let message = self.session.borrow().message.clone().unwrap_or_default();
         let stacks = message.api_clients.iter().flat_map(|client| &client.stacks);
-        let rule = ImagePolicy {
+        let policy = ImagePolicy {
             registry_hosts: message.registry.as_ref().map_or(&[], |registry| &registry.hosts),
             stacks: stacks.map(String::as_str).collect(),
         };
-        let access = rule.access(client, &parse_reference(reference)?);
+        let access = policy.access(client, &parse_reference(reference)?);
 
         // The request does not name a stack, so prefer one of the client's stacks that already has
         // the image.
@@ -231,7 +231,8 @@ impl ImageService {
         restriction: Option<&Restriction>,
         error: ImageError,
     ) -> Result<String, Status> {
-        // The local lookup applied the restriction. If it succeeds without, the copy is forbidden.
+        // The local lookup failed with the restriction. If it succeeds without the restriction,
+        // this node has a copy that the caller may not use.
         let has_forbidden_local_copy =
             restriction.is_some() && self.engine.images().get(reference).await.is_ok();
         if !has_forbidden_local_copy {

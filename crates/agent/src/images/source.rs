@@ -59,8 +59,8 @@ impl ImageSource {
             return self.local_digest(&reference, restriction.as_ref()).await;
         };
 
-        // A fetch may query every node. Do not ask the leader if this node could not supply the
-        // image even to an unrestricted task.
+        // A node that fetches an image may query every other node. To spare the leader, do not ask
+        // it for authorization if this node could not supply the image even without a restriction.
         let unrestricted = None;
         let is_cached = self.local_digest(&reference, unrestricted).await?.is_some();
         if !is_cached && !self.images.can_relay(&reference, unrestricted) {

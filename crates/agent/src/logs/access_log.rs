@@ -54,7 +54,8 @@ async fn send_records(
         let (result, returned_reader) = spawn_blocking(move || (reader.read(), reader)).await?;
         reader = returned_reader;
 
-        // An empty batch means that no record was selected, and `None` that the log has ended.
+        // An empty batch means that none of the records read was selected. `None` means that the
+        // reader has reached the end of the log.
         match result? {
             Some(lines) if lines.is_empty() => {}
             Some(lines) => {
@@ -73,7 +74,7 @@ async fn send_records(
     Ok(())
 }
 
-/// The node's ID takes the place of the task ID.
+/// Converts a record. The proxy is not a task, so the node's ID takes the place of the task ID.
 fn to_message(line: Line, node_id: &Id<Node>) -> LogMessage {
     let context =
         LogContext { task_id: node_id.into(), node_id: node_id.into(), ..LogContext::default() };

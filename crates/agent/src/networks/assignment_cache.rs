@@ -142,8 +142,8 @@ fn encode(kind: Type, changes: Vec<AssignmentChange>) -> Vec<u8> {
 }
 
 /// Decodes and consumes the first message in `input`. Returns `None` if the message is incomplete
-/// or corrupt. A power loss can leave a partial message or zeros, which would otherwise decode as a
-/// message that removes everything.
+/// or corrupt. A power loss can leave a partial message or zeros. Without the checksum, zeros would
+/// decode as an empty complete message, which removes everything.
 fn take_message(input: &mut &[u8]) -> Option<AssignmentsMessage> {
     let mut body = *input;
     let length = prost::decode_length_delimiter(&mut body).ok()?;

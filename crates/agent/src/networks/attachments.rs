@@ -89,7 +89,8 @@ impl Networks {
             let network = self.shared.on_demand.lock().get(id).cloned();
             let is_instance = matches!(network, Some(OnDemandNetwork::Instance(_)))
                 || self.sandboxes().instance(id).is_some();
-            // In an instance, this node allocates the address, even if the task requests one.
+            // In an instance, the address must go through this node's allocator, even if the task
+            // requests a specific one.
             let address = match *address {
                 Some(address) if !is_instance => address,
                 requested => {
@@ -108,6 +109,7 @@ impl Networks {
             if has_table {
                 attachments.push(attachment);
             } else if let Some(existing) = existing_lan {
+                // The sandbox is already attached to this LAN network, so keep its settings.
                 attachments.push(existing.clone());
             } else if let Some(OnDemandNetwork::Lan(mut lan, subnets)) = network {
                 let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));

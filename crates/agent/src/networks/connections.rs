@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Shortest interval between checks for listening sockets. Requests may be waiting, and many
 /// servers start within milliseconds.
 const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Ratio of the time waited to the interval between checks.
+/// The interval between checks is the time waited so far divided by this number, within bounds.
 const POLL_DIVISOR: u32 = 8;
 /// Timeout for a task to start listening. Slower applications need a health check.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,8 @@ const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive checks that must observe no change. A single check could fall into the gap
 /// between two connections of a busy client.
 const MIN_QUIET_CHECKS: u32 = 6;
-/// Quiet period while connections are open, because their clients may reconnect when they close.
+/// Time without a change that is required while connections are open, because their clients may
+/// reconnect when they close.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
 /// Timeout for clients to stop connecting.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(3);
@@ -221,7 +222,8 @@ fn is_non_loopback(socket: &TcpSocket) -> bool {
 /// peer.
 fn has_unacked_data(socket: &TcpSocket) -> bool {
     let is_unacked = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
-    // Data from the task that a proxy in this namespace has not forwarded yet.
+    // In `CloseWait`, unread bytes may be data from the task that a proxy in this namespace has not
+    // forwarded yet.
     let is_unforwarded = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
     is_non_loopback(socket) && (is_unacked || is_unforwarded)
 }

@@ -61,8 +61,8 @@ impl Networks {
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress_network_id.lock().clone();
-        // After a restart, the ingress network may not be assigned yet, but the relays are still
-        // running.
+        // After a restart, the ingress network may not be assigned yet. Nothing must be started
+        // then, because the previous daemon's relays are still running.
         let attachment = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref());
         let Some((_, Some(address))) = attachment else { return Ok(()) };
 
@@ -80,13 +80,14 @@ impl Networks {
         let internal_networks = self.shared.internal_network_ids.lock();
         let ingress = self.shared.ingress_network_id.lock();
 
-        // The resolver forwards no queries upstream if the container has no networks, or only
-        // internal ones. The ingress network is ignored, unless it is the only network.
-        let others: Vec<_> = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
-        let only_internal = if others.is_empty() {
+        // The resolver forwards no queries upstream if the container has no external connectivity.
+        // Attachment to the ingress network provides it only if there is no other network.
+        let non_ingress: Vec<_> =
+            networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
+        let only_internal = if non_ingress.is_empty() {
             networks.is_empty()
         } else {
-            others.iter().all(|id| internal_networks.contains(*id))
+            non_ingress.iter().all(|id| internal_networks.contains(*id))
         };
 
         ResolverConfig {

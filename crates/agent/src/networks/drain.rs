@@ -150,8 +150,8 @@ pub async fn report_applied_version(
     let mut client = DispatcherClient::new(connection.channel);
     let mut reported = None;
     loop {
-        // The networks add removed backends to `in_flight` before they publish the version. Reading
-        // in the opposite order could report a new version without the tasks that it is draining.
+        // `Networks` adds removed backends to `in_flight` before it publishes the version, so read
+        // the version first. Otherwise a new version could be reported without its draining tasks.
         let applied = networks.borrow_and_update().clone();
         let request =
             applied_request(&applied, &in_flight.borrow_and_update(), &proxy.borrow_and_update());

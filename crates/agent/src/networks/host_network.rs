@@ -213,8 +213,8 @@ impl Networks {
             }
         };
 
-        // Reservations may change while the sockets are listed, so exclude those seen before and
-        // after.
+        // Reservations may change while the sockets are listed, so exclude the addresses that were
+        // reserved either before or after the listing.
         let reserved_after = self.shared.net.reserved_addresses(udp).await;
         bound.retain(|address| {
             !reserved_before.contains(address) && !reserved_after.contains(address)
@@ -288,7 +288,8 @@ impl Networks {
     }
 }
 
-/// Converts a block, with a separate entry for the ports of the HTTP proxy.
+/// Converts a firewall block to its API form. The ports of the HTTP proxy get a separate entry, so
+/// the result has up to two.
 fn to_api_blocks(
     block: swarm_overlay_net::FirewallBlock,
     proxy_ports: &[u16],
@@ -416,6 +417,7 @@ fn container_conflicts(
     assignments: &Assignments,
     standalone_ports: &[(String, HostPort)],
 ) -> BTreeSet<Conflict> {
+    // Container IDs by protocol and published port.
     let mut owners = HashMap::new();
     for (id, port) in standalone_ports {
         owners.entry((port.protocol.name(), u32::from(port.published))).or_insert(id);

@@ -37,8 +37,8 @@ struct FormerBackend {
     network_id: IdBuf<Network>,
     address: Ipv4Addr,
     removed_at: Instant,
-    /// The flows that were in flight at every check, or `None` before the first. Flows are never
-    /// added, so that busy long-lived connections do not hold the task.
+    /// The flows that were in flight at every check, or `None` before the first check. Later checks
+    /// only remove flows, so that continuous new traffic cannot keep the task from stopping.
     flows: Option<BTreeSet<InFlightFlow>>,
 }
 
@@ -150,7 +150,8 @@ pub(super) async fn track(net: &NodeNet, in_flight: &watch::Sender<InFlight>) {
         }
 
         in_flight.send_modify(|state| state.remove_expired(listed_at));
-        // A large table takes long to list, and must not keep a CPU busy.
+        // Sleep at least as long as the listing took, so that a large conntrack table cannot keep a
+        // CPU busy.
         sleep(POLL_INTERVAL.max(listed_at.elapsed())).await;
     }
 }

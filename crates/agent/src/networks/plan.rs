@@ -301,11 +301,10 @@ fn network_peer(peer: &PeerAssignment, network: &NetworkAssignment) -> Option<Pe
     })
 }
 
-/// Returns the peer's reported link MTU, limited so that it can safely lower the network's MTU on
-/// this node.
+/// Returns the link MTU of a peer, which may lower the network's MTU on this node. Returns `None`
+/// if the peer reports none or the network has an explicit MTU.
 ///
-/// The report is unverified, so it cannot override an explicit MTU or fall below the minimum
-/// required by real links and IPv6.
+/// The peer's report is unverified, so a value below the minimum of real links and IPv6 is raised.
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
     const MIN_LINK_MTU: u32 = 1280;

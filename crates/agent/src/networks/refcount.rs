@@ -33,8 +33,8 @@ pub struct NetworkRefs {
 impl NetworkRefs {
     /// Records the result of the latest attempt to apply a network.
     pub fn set_result(&self, id: &Id<Network>, outcome: ApplyResult) {
-        // Waiting tasks are woken only if the subnets change. They read the error when they time
-        // out.
+        // Wake the waiting tasks only if the network came up, went down or changed its subnets. A
+        // different error does not end their wait, and they read the latest one when they time out.
         let subnets = outcome.as_ref().ok().cloned();
         self.outcomes.send_if_modified(|outcomes| {
             let previous = outcomes.insert(id.to_owned(), outcome);
@@ -101,6 +101,8 @@ impl NetworkRefs {
     }
 }
 
+/// Returns whether the network is up and contains the address. A network that is configured per
+/// node has no known subnets, and accepts any address.
 fn is_up(
     outcomes: &BTreeMap<IdBuf<Network>, ApplyResult>,
     (network, address): &(IdBuf<Network>, Ipv4Addr),

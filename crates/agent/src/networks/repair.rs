@@ -26,8 +26,8 @@ impl Networks {
             }
         }
 
-        // Networks without a table have no kernel state to repair, but their parent may be
-        // unusable.
+        // Networks without a table have no kernel state to repair, but their parent interface may
+        // be unusable.
         let on_demand = self.shared.on_demand.lock().clone();
         for (id, network) in on_demand {
             if let Err(error) = self.check_on_demand(&network).await {

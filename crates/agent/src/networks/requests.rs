@@ -2,7 +2,8 @@
 //!
 //! The application protocol is unknown, so the evidence comes from the kernel: the state and queues
 //! of each connection, the side that sent data last, and whether the task has work left to run. A
-//! connection is released when it is first seen between requests, and later ones are ignored.
+//! connection counts as served as soon as one check finds it without a request. Connections that
+//! are opened after the first check are ignored.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,8 +25,9 @@ use crate::networks::{Networks, NetworksError};
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(320));
 /// Time allowed for a response. Slower applications must finish theirs after the stop signal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which a sleeping task is expected to respond on a connection that it has used before.
-/// The client's last message may need no response, like a WebSocket pong or HTTP/2 window update.
+/// Time for which a task without runnable threads is expected to respond on a connection on which
+/// it has responded before. It is short, because the client's last message may need no response,
+/// like a WebSocket pong or an HTTP/2 window update.
 const REUSED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until the task has served the connections that are open now, for at most `grace_period` or
@@ -44,7 +46,8 @@ pub async fn wait_until_served(
     loop {
         match networks.run_in_sandbox(task_id, inbound_connections).await {
             Ok(Ok(sockets)) => {
-                // Read after the sockets, so that a sleeping task has finished what it was sending.
+                // Check the threads after listing the sockets. If they are all asleep now, the task
+                // has finished whatever it was sending at the time of the listing.
                 let is_runnable = !sockets.is_empty() && is_runnable(engine, container_id).await;
                 if pending.observe(&sockets, is_runnable) {
                     return;
@@ -100,7 +103,8 @@ fn has_request(socket: &TcpSocket, is_runnable: bool) -> bool {
 
     let Some(activity) = socket.activity else { return true };
     if !activity.has_sent {
-        // The first request is on its way or being served, unless the protocol is one-way.
+        // The task has never sent on this connection, so the first request is on its way or being
+        // served. The time limit covers protocols in which the server never responds.
         return activity.since_sent < RESPONSE_TIMEOUT;
     }
     if is_runnable {

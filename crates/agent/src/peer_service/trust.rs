@@ -53,12 +53,17 @@ pub(super) async fn list_violations(engine: &Engine) -> ListTrustViolationsRespo
 
     let mut response = ListTrustViolationsResponse::default();
     while let Some(result) = results.next().await {
-        let is_list_full = response.violations.len() >= MAX_VIOLATIONS;
-        match result {
-            Some(found) if found.is_empty() => {}
-            Some(found) if !is_list_full => response.violations.extend(found),
-            // The check failed, or its violations cannot be listed.
-            Some(_) | None => response.unchecked += 1,
+        // `unchecked` counts every container about which the response says nothing reliable.
+        let Some(violations) = result else {
+            response.unchecked += 1;
+            continue;
+        };
+
+        if response.violations.len() < MAX_VIOLATIONS {
+            response.violations.extend(violations);
+        } else if !violations.is_empty() {
+            // The response is full, and the container must not appear to be compliant.
+            response.unchecked += 1;
         }
     }
     response

@@ -40,8 +40,8 @@ impl ManagerPicker {
             return None;
         }
 
-        // Start at the offset, because the first of several equal managers is chosen. One that was
-        // never tried has the key `None`, which sorts before any time.
+        // `min_by_key` returns the first of equal elements, so rotate the list by the offset. A
+        // manager that was never tried has the key `None`, which sorts before any time.
         let (before, after) = managers.split_at(self.offset % managers.len());
         after.iter().chain(before).min_by_key(|manager| self.last_attempt_at.get(*manager))
     }
@@ -55,9 +55,9 @@ impl ManagerPicker {
         self.last_attempt_at.insert(manager.to_owned(), attempt_at);
     }
 
-    /// Returns whether to try the next manager immediately after `status`: the connection failed,
-    /// so the attempt cost the managers nothing, and another manager is not known to be
-    /// unreachable.
+    /// Returns whether to try the next manager immediately after `status`. This requires that the
+    /// request was never sent, so that the attempt cost the managers nothing, and that at least one
+    /// manager has not recently failed to respond.
     pub fn should_skip_backoff(&self, managers: &[String], status: &Status, now: Instant) -> bool {
         if !status.source().is_some_and(request_id::was_never_sent) {
             return false;

@@ -95,7 +95,8 @@ fn without_details(update: &TaskStatusUpdate, rejection: &str) -> TaskStatusUpda
 
     let mut minimal =
         TaskStatus { state: status.state, message: err.clone(), ..TaskStatus::default() };
-    if status.state() > TaskState::Running {
+    let has_terminated = status.state() > TaskState::Running;
+    if has_terminated {
         minimal.err = err;
     }
     minimal.truncate_messages();

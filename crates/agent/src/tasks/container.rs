@@ -153,8 +153,11 @@ struct ContainerController {
     host_ports: Mutex<Vec<PortConfig>>,
     /// Progress of the image fetch, the wait for volumes and the post-start hooks.
     progress: watch::Sender<String>,
+    /// Whether the task waits only for a move or restore of its volumes to be committed.
     awaiting_volumes: AtomicBool,
+    /// Whether a post-start hook has yet to succeed.
     post_start_pending: AtomicBool,
+    /// Names of the volumes that did not exist and were created empty for this task.
     created_volumes: Mutex<BTreeSet<String>>,
 }
 
@@ -168,8 +171,9 @@ impl Controller for ContainerController {
             let images = self.fetch_images().await?;
             self.wait_for_volumes().await;
 
-            // The previous task still has the static address, so `start` creates the container.
-            if self.waits_for_address() {
+            // While the previous task may still use the static address, no sandbox can be created.
+            // `start` then finds that the container is missing and creates it.
+            if self.may_share_address_with_predecessor() {
                 return Ok(());
             }
             self.create_container(&images).await
@@ -178,7 +182,7 @@ impl Controller for ContainerController {
 
     fn resume(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            if self.has_sandbox() && !self.is_creation_deferred() {
+            if self.has_sandbox() && !self.awaits_deferred_creation() {
                 self.ensure_sandbox(SandboxSetup::Resume).await?;
             }
             Ok(())
@@ -205,7 +209,7 @@ impl Controller for ContainerController {
 
     fn start(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            if self.is_creation_deferred() {
+            if self.awaits_deferred_creation() {
                 self.create_deferred().await?;
             }
 
@@ -229,14 +233,16 @@ impl Controller for ContainerController {
 
             let mut health = engine.subscribe_health(&container.id)?;
             let unhealthy = async {
-                // The sender was dropped, so the container can no longer become unhealthy.
+                // An error means that the engine has closed the health channel. The container can
+                // then never become unhealthy, so this future must not resolve.
                 if health.wait_for(|state| *state == HealthState::Unhealthy).await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
 
             // The container must be stopped if it becomes unhealthy or loses a joined namespace.
-            // Take the reason now, because the stop makes health checks fail with another message.
+            // Build the message before stopping it: health checks fail during the stop, and their
+            // error would replace the original one.
             let reason = tokio::select! {
                 exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
                 () = unhealthy => self.unhealthy_message(),
@@ -265,6 +271,8 @@ impl Controller for ContainerController {
             self.drain(&container).await;
 
             self.stop(&container).await?;
+            // Removing the sandbox would discard data that the container has sent but that its
+            // clients have not acknowledged yet.
             self.connections().wait_until_acked().await;
             Ok(())
         })
@@ -394,11 +402,13 @@ impl ContainerController {
 
     /// Stops the container with its configured hooks, signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
-        let default_signal = None;
-        let default_grace = None;
+        // `None` selects the container's own setting.
+        let signal_override = None;
+        let grace_override = None;
 
-        // Boxed, because this large future would be part of `wait` for the lifetime of every task.
-        Box::pin(self.node.engine.stop(&container.id, default_signal, default_grace)).await?;
+        // The future of `Engine::stop` is large. Unboxed, it would enlarge the future of `wait`,
+        // which every running task keeps in memory.
+        Box::pin(self.node.engine.stop(&container.id, signal_override, grace_override)).await?;
         Ok(())
     }
 
@@ -408,6 +418,7 @@ impl ContainerController {
         fatal(shortage.with_location(&format!("node {}", self.node.node_info.hostname())))
     }
 
+    /// Returns whether the task is connected to networks through its own sandbox.
     fn has_sandbox(&self) -> bool {
         !matches!(self.first_network_target(), Some("host" | "none")) && !self.joins_network()
     }
@@ -507,7 +518,8 @@ impl ContainerController {
             return None;
         }
 
-        // Networks that were connected to the running task do not take the place of the bridge.
+        // A `dynamic` network was connected to the running task. It does not replace the bridge,
+        // so only the networks in the spec count.
         let has_spec_network = self.networks().iter().any(|network| !network.dynamic);
         if has_spec_network { None } else { Some(AddressRequest::Isolated) }
     }

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 /// Concurrent operations per CPU. More than one, because an operation also waits for the disk and
 /// for RCU grace periods.
 const PERMITS_PER_CPU: usize = 6;
-/// Time after which an operation continues without its permit, so that one that waits for a
-/// network, a volume or another task does not block the queue.
+/// Time after which an operation releases its permit and continues without it. An operation that
+/// waits for a network, a volume or another task would otherwise block the queue.
 const MAX_HOLD: Duration = Duration::from_millis(250);
 
 /// First-in, first-out queue of container operations.

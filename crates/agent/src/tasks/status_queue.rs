@@ -94,8 +94,8 @@ struct Shared {
     tasks: Mutex<BTreeMap<IdBuf<Task>, Arc<Task>>>,
     /// Statuses that have not been sent yet, by task ID.
     pending: Mutex<BTreeMap<IdBuf<Task>, TaskStatus>>,
-    /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every pushed
-    /// status.
+    /// IDs of the tasks whose latest status is pending or in flight. The channel is also notified
+    /// whenever a status is pushed or a task is removed, so waiters use it to watch `tasks` too.
     undelivered: watch::Sender<BTreeSet<IdBuf<Task>>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,

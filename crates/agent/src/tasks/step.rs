@@ -37,9 +37,9 @@ pub fn next_step(state: TaskState, desired: TaskState) -> Step {
     }
 }
 
-/// Returns whether a task usually leaves `state` at once, and can resume from the previous state
-/// after a crash. `Preparing` is not transient, because the task's record must be written when the
-/// creation of its resources begins.
+/// Returns whether `state` is *transient*: the task usually leaves it at once, and could resume
+/// from the preceding state after a crash, so it need not be reported right away. `Preparing` is
+/// not transient, because the task must be in the store before its resources are created.
 pub fn is_transient(task: &Task, state: TaskState) -> bool {
     match state {
         TaskState::Accepted => true,

@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use prost::Message;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Task, TaskStatus};
-use swarm_disk::is_full;
+use swarm_disk::is_full as is_disk_full;
 
 /// Delay before retrying a write that failed because the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -30,6 +30,7 @@ pub struct TaskStore {
 
 struct Writer {
     shared: Arc<Shared>,
+    /// The writer thread. `None` only after `drop` has taken the handle to join it.
     thread: Option<thread::JoinHandle<()>>,
 }
 
@@ -183,7 +184,7 @@ impl Shared {
         let mut disk_full = None;
         let remaining =
             write_each(changes, |task_id, change| match self.write_one(task_id, change) {
-                Err(error) if is_full(&error) => {
+                Err(error) if is_disk_full(&error) => {
                     disk_full = Some(error);
                     Attempt::DiskFull
                 }

@@ -24,13 +24,13 @@ use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::step::{Step, failure_state, is_transient, next_step};
 
-/// Delay before retrying a step after a transient failure.
+/// Delay before retrying a step after a temporary failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of transient failures of a step, after which the task fails so that the managers
+/// Maximum number of temporary failures of a step, after which the task fails so that the managers
 /// can reschedule it.
 const MAX_RETRIES: u32 = 30;
-/// Time for which a transient state is not reported. Most tasks are running by then, which saves a
-/// commit and a file write.
+/// Delay before a short-lived state (see [`is_transient`]) is reported. Most tasks are running by
+/// then, and skipping the state saves a Raft commit and a file write.
 const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Status message of a running task.
@@ -87,7 +87,8 @@ impl TaskActor {
     ) -> Self {
         let status = task.status.clone().unwrap_or_default();
         let networks = desired_networks(&task);
-        // A previous daemon may have been interrupted while attaching additional networks.
+        // If networks were connected to the running task (`dynamic`), a previous daemon may have
+        // exited while attaching or detaching them, so they must be applied again.
         let is_attached = status.connected_networks.is_empty()
             && task.networks.iter().all(|network| !network.dynamic);
         let progress = controller.progress();
@@ -317,10 +318,12 @@ impl TaskActor {
         self.fail(exit.to_string()).await;
     }
 
-    /// Returns whether the exit is a successful completion. Many processes exit with code 0 when
-    /// their node shuts down, so an exit before a reboot counts as a completion only for jobs. A
-    /// job that the host shutdown stops may not have finished its work, so it is not complete, as
-    /// in a drain.
+    /// Returns whether the exit is a successful completion. Exit code 0 is not sufficient, because
+    /// many processes return it when they are asked to stop:
+    ///
+    /// - During a host shutdown, no exit is a completion, because even a job may have been stopped
+    ///   before it finished its work.
+    /// - If the node restarted before the exit was observed, it is a completion only for a job.
     fn is_successful_exit(&self, exit: &Exit) -> bool {
         let is_job = self.task.desired_state() == TaskState::Complete;
         let was_interrupted = self.gate.has_begun() || (exit.node_restarted && !is_job);
@@ -367,7 +370,7 @@ impl TaskActor {
         }
     }
 
-    /// Stops the container of a task whose state does not depend on the result. Logs a failure.
+    /// Stops the container of a task that is failing or being removed anyway. Only logs an error.
     async fn stop_container(&mut self) {
         if let Err(error) = self.controller.shutdown().await {
             tracing::warn!(task = %self.task.id, %error, "failed to stop task container");
@@ -385,7 +388,7 @@ impl TaskActor {
         }
     }
 
-    /// Runs a step, retrying transient errors. Returns `None` if a command interrupts it.
+    /// Runs a step, retrying temporary errors. Returns `None` if a command interrupts it.
     async fn run_with_retries<T, F>(&mut self, step: impl Fn() -> F) -> Option<Result<T, StepError>>
     where
         F: Future<Output = Result<T, StepError>>,
@@ -400,7 +403,7 @@ impl TaskActor {
             }
         }
 
-        // The status message holds the last transient error.
+        // The status message holds the last temporary error.
         Some(Err(StepError::Fatal(self.status.message.clone())))
     }
 
@@ -449,7 +452,8 @@ impl TaskActor {
             return;
         }
 
-        // The flags change only together with the message, so `set_message` reports them too.
+        // The controller changes these two flags only together with its progress message, so the
+        // report that `set_message` sends for the new message includes them.
         if !self.controller.is_post_start_pending() {
             self.status.post_start_pending = false;
         }
@@ -489,15 +493,14 @@ impl TaskActor {
             return;
         }
 
+        let is_terminal = state > TaskState::Running;
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
         self.status.post_start_pending =
             state == TaskState::Starting && self.controller.is_post_start_pending();
 
         // A failed pre-stop hook does not prevent the stop, so it does not affect the state.
-        if state > TaskState::Running
-            && let Some(error) = self.controller.pre_stop_error().await
-        {
+        if is_terminal && let Some(error) = self.controller.pre_stop_error().await {
             let separator = if self.status.err.is_empty() { "" } else { "; " };
             self.status.err = format!("{}{separator}{error}", self.status.err);
         }
@@ -512,9 +515,7 @@ impl TaskActor {
             self.refresh_container_status().await;
         }
 
-        if state > TaskState::Running
-            && let Err(error) = self.controller.release_networks().await
-        {
+        if is_terminal && let Err(error) = self.controller.release_networks().await {
             tracing::warn!(
                 task = %self.task.id, %error,
                 "failed to release networks of terminated task"

@@ -47,8 +47,9 @@ fn as_suffix(output: &str) -> String {
 #[error("failed to delete old backups: {0}")]
 struct PruneError(#[from] JobError);
 
-/// Backs up the current copy and applies the retention policy. If the tasks were stopped, returns
-/// the pruning instead, so that it does not delay their restart.
+/// Backs up the current copy and applies the retention policy, which is called *pruning*. If the
+/// tasks were stopped for the backup, returns a future that prunes, for the caller to run after the
+/// operation, so that pruning does not delay their restart.
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let source = operation.current_data_dir().await?;
     let (repository, mut access) = operation.open_repository().await?;
@@ -69,9 +70,9 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
     if let Some(retention) = &operation.spec.retention {
         let prune = prune(operation, repository, retention);
         if operation.is_finalizing() {
-            // The tasks stay stopped until the operation ends, so the pruning runs afterwards. Its
-            // error then has no operation to be reported in, and is left for the next backup.
-            // Likewise, this backup reports the error that the previous one has left.
+            // The tasks stay stopped until the operation ends, so the pruning runs afterwards, when
+            // no operation is left to report its error. The next backup reports it instead, just as
+            // this one now reports the error of the previous pruning.
             match previous_error {
                 Some(error) => operation.report_warning(&error),
                 None => operation.clear_warning(),
@@ -106,7 +107,8 @@ async fn make_consistent(
     operation: &Operation,
     source: &Path,
 ) -> Result<(BackupConsistency, Option<ScratchDir>), JobError> {
-    // After a daemon restart, the tasks may already be stopping.
+    // If the daemon restarted during this backup, the tasks may already be stopping. The two
+    // methods that need no stop are then skipped.
     if !operation.is_finalizing() {
         if operation.spec.before.is_empty() {
             match clone_paused(operation, source).await {

@@ -19,7 +19,7 @@ const MAX_TRANSFERS: usize = 4;
 /// Maximum number of concurrent backups, restores and verifications. Each can use all CPUs.
 const MAX_BACKUP_JOBS: usize = 2;
 
-/// Error messages by volume name. `None` stands for errors that concern no active copy.
+/// Error messages by volume name. The key is `None` for a failure to list or to delete copies.
 pub type ReconcileErrors = BTreeMap<Option<String>, String>;
 
 /// Inputs of the volume components.

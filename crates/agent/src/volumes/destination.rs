@@ -25,8 +25,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const MAX_RETRIES: usize = 35;
 /// Duration of an attempt after which earlier failures no longer count.
 const STABLE_DURATION: Duration = Duration::from_secs(60);
-/// Timeout for the source to accept the transfer. Longer than its waits for the assignment and the
-/// copy.
+/// Timeout for the source to accept the transfer. It covers the time for which the source may wait
+/// for its assignment and for its copy.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volume until the staged copy is complete.
@@ -49,10 +49,11 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
     let min_free_bytes = min_free_bytes(dir).await?;
     let job = Job::Receive { destination: dir.to_owned(), min_free_bytes };
 
-    // The permit limits only the bulk of the copying, and is released once the destination has
-    // caught up with the source. Volumes that move together finalize together, so one that kept its
-    // permit could wait forever for another that has none. If the tasks are already being stopped,
-    // the transfer starts without a permit, so as not to extend their downtime.
+    // The permit limits only the bulk of the copying, and `receive` releases it once the
+    // destination has caught up with the source. It must not be kept longer: volumes that move
+    // together also finalize together, so a move that kept its permit could wait forever for one
+    // that has none. If the tasks are already being stopped, the transfer starts without a permit,
+    // so as not to extend their downtime.
     let mut permit = tokio::select! {
         permit = operation.context.transfer_permits.acquire() => permit.ok(),
         () = operation.wait_until_finalizing() => None,
@@ -82,8 +83,8 @@ async fn receive(
     permit: &mut Option<SemaphorePermit<'_>>,
 ) -> Result<(), JobError> {
     let (mut worker, socket) = Worker::start_transfer(&operation.context.program, job).await?;
-    // The halves are declared here, so that the socket stays open until the process is killed. If a
-    // failed connection closed it, the process would report an interruption and hide the cause.
+    // `connect` only borrows the writer, so that the socket stays open until the process is killed.
+    // If a failed connection closed it, the process would report an interruption, not the cause.
     let (reader, mut writer) = socket.into_split();
 
     let events = async {
@@ -111,7 +112,8 @@ async fn receive(
     result
 }
 
-/// Connects the process to that of the source. Returns only if the connection fails.
+/// Relays data between the local copy process and the one on the source node. Returns only if the
+/// connection fails.
 async fn connect(
     operation: &Operation,
     reader: OwnedReadHalf,

@@ -42,9 +42,9 @@ impl Entry {
         Self { volume, size: None, interval: MIN_INTERVAL, due_at, duration: Duration::ZERO }
     }
 
-    /// Measures the volume and schedules the next measurement. `total` is the sum of the durations
-    /// of all entries.
-    async fn measure(&mut self, store: &VolumeStore, total: Duration) {
+    /// Measures the volume and schedules the next measurement. `time_for_all` is the sum of the
+    /// last measurement durations of all volumes.
+    async fn measure(&mut self, store: &VolumeStore, time_for_all: Duration) {
         let start = Instant::now();
         match store.size(&self.volume.name).await {
             Ok(size) if is_significant(self.size, size) => self.size = Some(size),
@@ -55,9 +55,9 @@ impl Entry {
         // Measuring all volumes may take only a small share of the time, so slow measurements
         // extend the interval.
         self.interval = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.interval);
-        let others = total.saturating_sub(self.duration);
+        let time_for_others = time_for_all.saturating_sub(self.duration);
         self.duration = start.elapsed();
-        let min_idle_time = (others + self.duration) * IDLE_FACTOR;
+        let min_idle_time = (time_for_others + self.duration) * IDLE_FACTOR;
         self.due_at = Instant::now() + self.interval.max(min_idle_time);
     }
 
@@ -98,6 +98,7 @@ pub async fn run(context: &Context) {
         tokio::select! {
             Ok(()) = changes.changed() => sleep(DEBOUNCE_DELAY).await,
             Ok(()) = operation_ended.changed() => {
+                // The operation may have changed the size of a managed volume, so measure soon.
                 for entry in local.iter_mut().filter(|entry| entry.volume.copy.is_some()) {
                     entry.due_at = entry.due_at.min(Instant::now() + MIN_INTERVAL);
                 }
@@ -106,12 +107,13 @@ pub async fn run(context: &Context) {
         }
 
         let start = Instant::now();
-        let total: Duration = local.iter().map(|entry| entry.duration).sum();
-        // Include the volumes that are almost due, so that one report covers them.
+        let time_for_all: Duration = local.iter().map(|entry| entry.duration).sum();
+        // Include the volumes that are due within a quarter of their interval, so that one report
+        // covers them too.
         for entry in local {
             let is_almost_due = entry.due_at <= start + entry.interval / 4;
             if is_almost_due && start.elapsed() < MAX_MEASURING_TIME {
-                entry.measure(store, total).await;
+                entry.measure(store, time_for_all).await;
             }
         }
     }

@@ -84,7 +84,7 @@ impl Operation {
     fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
         let volume = assignments.as_ref()?.volumes.get(self.volume.id())?.volume.as_ref()?;
         let operation = volume.operation.as_ref()?;
-        (operation.id == self.spec.id).then(|| operation.phase())
+        if operation.id == self.spec.id { Some(operation.phase()) } else { None }
     }
 
     pub fn is_finalizing(&self) -> bool {
@@ -289,9 +289,9 @@ impl Operation {
                 continue;
             }
 
-            // Either no container is running, or the time is up and fencing reports the one that
-            // is. Fencing can also fail briefly while a container is being created, or while the
-            // fence of an earlier operation is being lifted.
+            // Either no container is running, or the time is up. In that case, fencing fails with
+            // an error that names the container. Fencing can also fail briefly while a container is
+            // being created, or while the fence of an earlier operation is being lifted.
             match engine.fence_volume(self.name(), &id, &self.spec.id).await {
                 Err(EngineError::VolumeInUse { .. } | EngineError::VolumeFenced(_))
                     if start.elapsed() < limit =>

@@ -17,14 +17,14 @@ use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
 use swarm_rpc::CopyState;
 
-/// The only generation that adopts existing data. A later generation is new only if the volume was
-/// abandoned.
+/// The first generation of a volume adopts the data of an existing local volume with its name. A
+/// later generation in the condition `New` replaces an abandoned one, and starts empty.
 const FIRST_GENERATION: u64 = 1;
 
 /// A change to a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Moves an active copy out of the volume namespace.
+    /// Turns an active copy into a retired one, which frees its name.
     Retire {
         name: String,
         id: CopyId,
@@ -34,8 +34,8 @@ pub enum Action {
         name: String,
         id: CopyId,
     },
-    /// Stamps an ordinary volume, or creates an empty one. `previous` is its stamp, which the
-    /// managers do not know.
+    /// Stamps an ordinary volume, or creates an empty one. `previous` is the stamp that the volume
+    /// already has, if any. It refers to a managed volume that the managers do not know.
     Adopt {
         name: String,
         id: CopyId,
@@ -57,8 +57,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns the name of the volume that the action changes, or `None` for a copy outside the
-    /// namespace.
+    /// Returns the name of the volume that the action changes, or `None` for a deletion, which
+    /// concerns only copies that containers cannot mount.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Retire { name, .. }
@@ -156,8 +156,8 @@ impl Planner<'_> {
             return;
         }
 
-        // Another copy may occupy the name. It is replaced only if this pass retires it or the
-        // managers do not know it. Any other one, such as a newer generation, is never replaced.
+        // Another copy may be active under this name. It is replaced only if this pass retires it
+        // or if the managers do not know it. A copy of a newer generation, for example, is kept.
         let mut is_name_free = true;
         let mut unknown_stamp = None;
         if let Some(stamp) = stamp {

@@ -1,5 +1,6 @@
-//! Delays a task until the stopping tasks of its service have released its volumes. The managers do
-//! not order such tasks after a node was down, or after a service was removed and created again.
+//! Delays a task until the stopping tasks of its service have released its volumes. Normally the
+//! managers start a task only after its predecessor has stopped, but not after a node was down, or
+//! after a service was removed and created again.
 
 use swarm_api::Task;
 use swarm_engine::{ContainerState, WaitCondition};

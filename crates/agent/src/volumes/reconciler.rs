@@ -138,8 +138,9 @@ impl Reconciler {
 
         let mut errors = BTreeMap::new();
         for action in plan.actions {
-            // If retiring the old copy has failed, the new one cannot take its name. Deletions have
-            // no name, and do not depend on each other.
+            // Skip an action if an earlier one for the same volume has failed. If the old copy was
+            // not retired, for example, the new one cannot take its name. Deletions have no name,
+            // and do not depend on each other.
             let name = action.name().map(str::to_owned);
             if name.is_some() && errors.contains_key(&name) {
                 continue;
@@ -176,6 +177,7 @@ impl Reconciler {
             .map(|operation| (operation.key(), operation))
             .collect();
 
+        // Remove the operations that are no longer assigned, and abort their jobs.
         for (_, job) in self.operations.extract_if(.., |key, _| !local.contains_key(key)) {
             job.abort();
             context.operation_ended.send_replace(());

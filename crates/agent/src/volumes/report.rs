@@ -74,8 +74,8 @@ impl State {
         request
     }
 
-    /// Returns whether a stage or the state of a copy has changed since `sent`. Tasks may be
-    /// waiting for it.
+    /// Returns whether the stage of an operation or the state of a copy has changed since `sent`.
+    /// Such a change is urgent, because tasks may be waiting for it.
     fn is_urgent(&self, sent: &Self) -> bool {
         self.operations.iter().any(|(key, progress)| progress.stage() != sent.stage(key))
             || self.copies.iter().any(|(id, state)| sent.copies.get(id) != Some(state))
@@ -142,13 +142,13 @@ impl Reports {
         let mut client = NodeVolumesClient::new(connection.channel.clone());
         let mut states = self.0.subscribe();
         let mut sent = State::default();
-        let mut next_at = Instant::now();
+        let mut next_report_at = Instant::now();
         let mut backoff = BACKOFF.delays();
 
         loop {
             // Wait out the minimum interval, unless an urgent change ends it early.
             let urgent_change = states.wait_for(|state| state.is_urgent(&sent));
-            drop(timeout_at(next_at, urgent_change).await);
+            drop(timeout_at(next_report_at, urgent_change).await);
 
             let state = states.borrow_and_update().clone();
             let request = state.changes_since(&sent);
@@ -174,7 +174,7 @@ impl Reports {
                     drop(timeout(backoff.next_delay(), urgent_change).await);
                 }
             }
-            next_at = Instant::now() + MIN_INTERVAL;
+            next_report_at = Instant::now() + MIN_INTERVAL;
         }
     }
 }

@@ -24,8 +24,8 @@ use super::repository::{to_backup, to_job_repository};
 use super::source::{self, Chunks};
 use crate::session_state::SessionState;
 
-/// Timeout for the first message of a transfer and for the assignment, which the destination may
-/// have received earlier.
+/// Timeout for the first message of a transfer and for this node's assignment of the move. The
+/// destination may receive its own assignment first, and connect before this node knows the move.
 const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of processes that list backups concurrently.
 const MAX_LISTINGS: usize = 4;

@@ -102,12 +102,13 @@ impl Fetcher {
         let restriction = request.restriction.as_ref();
         let digest = match self.images.remote_digest(&reference, auth, restriction).await {
             Ok(digest) => digest,
+            // The caller is not allowed to use the cluster's copy of this repository.
             Err(error)
                 if restriction.is_some_and(|restriction| !restriction.repository_allowed) =>
             {
                 return Err(FetchError::new(error, request));
             }
-            // The registry has failed, but the caller may also use the cluster's copy.
+            // The registry has failed, so fall back to the cluster's copy.
             Err(error) => self.find_digest(request.reference).await.ok_or(error)?,
         };
 
@@ -128,7 +129,7 @@ impl Fetcher {
             let names = [image.digest];
             let result = fetcher.images.save(&names, SyncIoBridge::new(writer)).await.map(drop);
 
-            // The removal is skipped while any export holds the lock, including this one.
+            // Release this export's read lock first. The removal is skipped while any is held.
             drop(guard);
             if let Some(TemporaryImage { engine, name }) = temporary {
                 fetcher.remove_unless_used(&engine, &name).await;
@@ -148,8 +149,8 @@ impl Fetcher {
         ReaderStream::with_capacity(reader, CHUNK_SIZE).chain(failure.flatten_stream()).boxed()
     }
 
-    /// Removes an image unless it may have come into use in the meantime. It is then left to the
-    /// garbage collection.
+    /// Removes an image unless it may have come into use in the meantime. An image that is not
+    /// removed here is left to the garbage collection.
     async fn remove_unless_used(&self, engine: &Engine, name: &str) {
         let Ok(_no_exports) = self.exports.try_write() else { return };
         let Ok(image) = self.images.get(name).await else { return };
@@ -177,7 +178,8 @@ impl Fetcher {
     }
 }
 
-/// Returns the name of a local image that was found by `reference`.
+/// Returns the name of a local image that was found by `reference`: with a digest if the reference
+/// has a digest or is one of the image's tags, and otherwise the image's ID.
 fn local_name(reference: &str, image: &Image) -> String {
     match ImageRef::parse(reference) {
         Ok(parsed) if parsed.digest.is_some() => parsed.familiar(),

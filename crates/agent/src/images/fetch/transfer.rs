@@ -84,8 +84,8 @@ impl Transfer<'_> {
 
     /// Fetches the manifest or index, then the blobs that it refers to.
     async fn fetch_all(&mut self, root_digest: &str) -> Result<(), TransferError> {
-        // The blobs that need no download if they are cached: those of the task's stack, and those
-        // that this transfer has already handled. An unrestricted task may reuse any blob.
+        // A restricted task may reuse only these cached blobs: those of its stack, and those that
+        // this transfer has already handled. An unrestricted task may reuse any cached blob.
         let mut reusable_blobs = match &self.request.restriction {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
@@ -151,14 +151,14 @@ impl Transfer<'_> {
 }
 
 /// Truncates a blob to its declared size or `MAX_JSON_SIZE`, whichever is larger. The digest is
-/// verified only at the end, so any worker could otherwise block a fetch for hours and fill the
-/// disk.
+/// verified only at the end, so a worker that sends endless data could otherwise block a fetch for
+/// hours and fill the disk.
 fn limit_size(
     chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
     size: Option<u64>,
 ) -> impl AsyncRead + Unpin {
     let limit = match size {
-        // Some manifests declare no sizes.
+        // A size of 0 means that the manifest does not declare one.
         Some(0) => u64::MAX,
         Some(size) => size.max(MAX_JSON_SIZE),
         None => MAX_JSON_SIZE,

@@ -62,7 +62,7 @@ pub async fn run(
     });
 
     let header = ScanArchiveRequest { image: exported.name, output, ..Default::default() };
-    // The call is boxed, because the compiler cannot prove that an enclosing future that holds it
+    // Box the call's future. The compiler otherwise fails to prove that the future of this function
     // is `Send`.
     let response = client.scan_archive(stream::iter([header]).chain(chunks).boxed()).boxed().await;
 

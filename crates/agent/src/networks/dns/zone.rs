@@ -162,12 +162,14 @@ impl NetworkRecords {
                 Some(old) => self.service_part(old, local_id).diff(new),
                 None => (Vec::new(), new.all()),
             };
-            // Adding first leaves the records that both versions share unmodified.
+            // Add before removing, so that the count of a record that both versions have never
+            // drops to zero, which would mark it as modified.
             self.add_records(added, local_id, &mut modified);
             self.remove_records(removed, local_id, &mut modified);
         }
 
-        // All assigned endpoints are stored now, so any surplus was removed from the assignments.
+        // Every assigned endpoint is in `self.endpoints` now. If it has more entries than that,
+        // some endpoints were removed from the assignments.
         if self.endpoints.len() > endpoint_count {
             let removed: Vec<String> = self
                 .endpoints
@@ -400,7 +402,7 @@ impl NetworkRecords {
         let mut records = UnscopedRecords::new();
         let is_stopping = !task.ready && !task.starting;
         let has_virtual_ip = endpoint.virtual_ip.parse::<IpAddr>().is_ok();
-        let is_target = !has_virtual_ip && plan::is_eligible(task, has_ready);
+        let serves_service_name = !has_virtual_ip && plan::is_eligible(task, has_ready);
 
         if !is_stopping {
             for name in service_names(endpoint).filter(|name| is_visible(name)) {
@@ -408,7 +410,7 @@ impl NetworkRecords {
                 self.add_name(&mut records, service_key(endpoint, &tasks_name), address);
                 add_srv_records(&mut records, endpoint, &tasks_name, &task.task_name);
 
-                if is_target {
+                if serves_service_name {
                     self.add_name(&mut records, service_key(endpoint, name), address);
                     add_srv_records(&mut records, endpoint, name, &task.task_name);
                 }

@@ -50,8 +50,9 @@ fn to_engine_rule(text: &str) -> Result<engine::DeviceRule, SpecError> {
     Ok(engine::DeviceRule { kind, major, minor, access })
 }
 
-/// Replaces the tmpfs that represents `shm_size` with the size of a shared `/dev/shm`, which the
-/// tmpfs would hide.
+/// If `/dev/shm` is shared with other containers, removes the tmpfs mount at that path and keeps
+/// only its size. A task spec expresses `shm_size` as such a mount, but the mount would hide the
+/// shared directory.
 pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
     if matches!(spec.shm, engine::SharedMemory::Private | engine::SharedMemory::None) {
         return;

@@ -67,6 +67,7 @@ impl ContainerController {
         }
 
         let spec = self.build_spec(images).await?;
+        // Either the private namespace works, or this yields the reason for using the host's.
         let userns_fallback = match self.select_userns(&spec).await? {
             Selection::Host(reason) => reason,
             Selection::Private(config) => match self.create(spec.clone(), Some(config)).await {
@@ -153,11 +154,11 @@ impl ContainerController {
 
         // If the task is stopped, this future is dropped, but the creation must not be left half
         // done. It therefore runs in a Tokio task, and holds the lock that `shutdown` waits for.
-        let creating = self.create_lock.clone().lock_owned().await;
+        let create_guard = self.create_lock.clone().lock_owned().await;
         let engine = self.node.engine.clone();
         let created = tokio::spawn(async move {
             let created = engine.create(spec).await;
-            drop(creating);
+            drop(create_guard);
             created
         });
         let created = created.await.map_err(fatal)?;
@@ -213,7 +214,8 @@ impl ContainerController {
             Some("none") if !is_private => Ok((NetworkMode::None, None)),
             // `join_services` sets the namespace.
             _ if self.joins_network() => Ok((NetworkMode::None, None)),
-            // This includes `none` with a private user namespace, which only a sandbox provides.
+            // All other tasks need a sandbox. So does network `none` with a private user namespace,
+            // because the user namespace is created together with the sandbox.
             _ => {
                 let sandbox = self.ensure_sandbox(SandboxSetup::Create(userns)).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created

@@ -28,8 +28,8 @@ pub async fn check_and_label(
     task: &Task,
     spec: &mut ContainerSpec,
 ) -> Result<(), SpecError> {
-    // The managers give a DNS scope to the services that operators define. If such a service has
-    // host access, however, an admin must have redefined it: operators cannot request that.
+    // The managers set `dns_scoped` on the services that operators define. Operators cannot request
+    // host access, so a service that has both must have been redefined by an admin.
     let is_operator_task =
         task.dns_scoped && task.spec.as_deref().and_then(grant::first_host_access).is_none();
 
@@ -55,6 +55,7 @@ pub async fn check_and_label(
     Ok(())
 }
 
+/// Returns whether the driver options make the volume anything other than a directory or a tmpfs.
 fn has_device(options: &BTreeMap<String, String>) -> bool {
     !options.is_empty() && options.get("type").is_none_or(|kind| kind != "tmpfs")
 }

@@ -37,7 +37,7 @@ impl DockerSockets {
             let is_api_socket = self.is_api_socket(source) || self.is_api_socket(&resolved);
             if !is_api_socket {
                 // The other sockets in the directory are for `swarmctl`, and grant full access. The
-                // directory itself may be mounted, because its contents are hidden below.
+                // directory itself may be mounted, because `spec.hidden` hides its contents.
                 let is_in_socket_dir = resolved != self.dir && resolved.starts_with(&self.dir);
                 if is_limited && is_in_socket_dir {
                     return Err(SpecError::DaemonSocketDenied(source.clone()));

@@ -27,6 +27,7 @@ struct JoinedTask {
 }
 
 impl ContainerController {
+    /// Returns the task's host access settings if they name a service to join.
     fn joining_access(&self) -> Option<&HostAccess> {
         let access = self.task.container()?.host_access.as_ref();
         access.filter(|access| !access.joined_services().is_empty())
@@ -95,6 +96,7 @@ impl ContainerController {
         }
     }
 
+    /// Returns `task` with its container and PID, or `None` if the container is not running.
     fn as_running(&self, task: &Task) -> Option<JoinedTask> {
         let container = self.node.engine.inspect(&task.full_name()).ok()?;
         if container.owner() != Owner::Task || container.phase != Phase::Running {
@@ -158,7 +160,8 @@ fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Op
         return None;
     }
 
-    // Access to its own namespaces is no gain for `joined`, so remove that and see what remains.
+    // `joining` may also share the network and IPC namespaces of `joined`. That counts as host
+    // access, but exposes nothing new to `joined`, so ignore it and see what access remains.
     let mut spec = TaskSpec::clone(joining.spec.as_deref()?);
     let access = spec.container.as_mut()?.host_access.as_mut()?;
     if access.network_service == access.pid_service {

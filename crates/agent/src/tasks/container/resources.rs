@@ -17,7 +17,8 @@ pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
     let reserved = requirements.reservations.unwrap_or_default();
     let options = task.container.as_ref().and_then(|spec| spec.cgroup.clone()).unwrap_or_default();
 
-    // The engine applies `nano_cpus` with the default period, so another period needs a quota.
+    // The engine converts `nano_cpus` to a quota for the default CPU period. If the task sets
+    // another period, compute the quota here instead.
     let cpu_period = non_zero(options.cpu_period);
     let mut nano_cpus = positive(limits.nano_cpus);
     let mut cpu_quota = None;

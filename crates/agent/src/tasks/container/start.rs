@@ -15,7 +15,8 @@ use crate::networks::connections::ExpectedPorts;
 use crate::tasks::controller::StepError;
 use crate::tasks::lease;
 
-/// Time for the engine to observe the exit of a container after that exit has killed a hook.
+/// Time to wait for the engine to notice that a container has exited, in case a hook failed only
+/// because of that exit.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
 
 impl ContainerController {

@@ -25,13 +25,14 @@ impl ContainerController {
             .collect()
     }
 
-    /// Returns whether the previous task could still be running when this one was assigned.
-    pub(super) fn waits_for_address(&self) -> bool {
+    /// Returns whether the previous task may still use this task's static address. That is the case
+    /// if this task was assigned with the desired state `Ready`, so that it may not start yet.
+    pub(super) fn may_share_address_with_predecessor(&self) -> bool {
         self.has_static_address() && self.task.desired_state() == TaskState::Ready
     }
 
-    /// Returns whether the task was prepared without a container.
-    pub(super) fn is_creation_deferred(&self) -> bool {
+    /// Returns whether the container does not exist because `prepare` left its creation to `start`.
+    pub(super) fn awaits_deferred_creation(&self) -> bool {
         self.has_static_address() && self.find_container().is_none()
     }
 
@@ -44,13 +45,13 @@ impl ContainerController {
         // networks have applied the current assignments, which remove that route.
         let latest = self.node.assignments.borrow().clone().unwrap_or_default();
         let mut applied = self.node.networks.applied();
-        let is_routed = async {
+        let routes_updated = async {
             let result = applied.wait_for(|applied| {
                 applied.session_id == latest.session_id && applied.version >= latest.version
             });
             result.await.is_ok()
         };
-        let _ = timeout(ROUTE_TIMEOUT, is_routed).await;
+        let _ = timeout(ROUTE_TIMEOUT, routes_updated).await;
 
         self.create_container(&images).await?;
         self.progress.send_replace("starting the container".to_owned());

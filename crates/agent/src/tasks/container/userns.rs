@@ -30,7 +30,7 @@ pub(super) enum Selection {
     Host(Option<String>),
 }
 
-/// The other processes that a container can reach through its mounts.
+/// Facts about the Unix sockets through which a container's mounts connect it to other processes.
 #[derive(Debug, Default)]
 pub(super) struct MountFacts {
     /// Whether a mount can contain a Unix socket that other containers or the host can access.
@@ -42,6 +42,8 @@ pub(super) struct MountFacts {
 impl MountFacts {
     /// Inspects the sources of `mounts`. Performs blocking I/O.
     pub(super) fn inspect(mounts: &[Mount], daemon: &DockerSockets) -> Self {
+        // Collect the bind sources that are or may contain a socket, which excludes regular files.
+        // The daemon's own sockets are not considered.
         let mut sources = Vec::new();
         let mut has_named_volume = false;
         for mount in mounts {
@@ -123,7 +125,8 @@ pub(super) fn select(
                 return Ok(Selection::Host(None));
             }
 
-            // The managers resolve `auto` to `host` if the spec requires it.
+            // The task did not ask for the host namespace. The managers may have changed `auto` to
+            // `host` because the spec requires it, so report that requirement as the reason.
             Ok(Selection::Host(spec.and_then(userns::fallback_reason)))
         }
     }
@@ -135,7 +138,8 @@ fn select_automatically(task: &Task, user: &str, mounts: &MountFacts) -> Selecti
         return Selection::Host(Some(reason));
     }
 
-    // The peer of a host socket would not see container root as root.
+    // In a private user namespace, the host process that listens on the socket would see the
+    // container's root user as an unprivileged user.
     if let Some(path) = &mounts.host_socket
         && is_root(user)
     {

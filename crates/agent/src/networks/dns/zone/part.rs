@@ -22,9 +22,9 @@ impl<'a> Part<'a> {
         std::iter::once(Self { backend: None, ..self }).chain(backends).collect()
     }
 
-    /// Returns the parts of this endpoint that `new` lacks, and the parts that `new` adds. The
-    /// managers sort backends by task ID. In any other order, some unchanged backends are listed as
-    /// both removed and added.
+    /// Returns the parts that must be removed and the parts that must be added to turn this
+    /// endpoint into `new`. It relies on the managers sorting backends by task ID. With another
+    /// order the result is still correct, but some unchanged backends are removed and added again.
     pub fn diff(self, new: Self) -> (Vec<Self>, Vec<Self>) {
         if self.has_ready != new.has_ready || !is_same_service(self.endpoint, new.endpoint) {
             return (self.all(), new.all());
@@ -68,7 +68,7 @@ impl<'a> Part<'a> {
 
 /// Returns whether the fields from which all records of an endpoint are derived are equal.
 fn is_same_service(old: &EndpointAssignment, new: &EndpointAssignment) -> bool {
-    // Exhaustive, so that a new field must be classified.
+    // The pattern names every field, so that adding one forces a decision about it here.
     let EndpointAssignment {
         service_name,
         virtual_ip,
