@@ -103,7 +103,7 @@ impl Display for QuorumStatus<'_> {
         let required = self.required();
         let total = reachable + self.unreachable.len();
         if self.has_quorum() {
-            // For example, a majority has answered heartbeats, but not a write or read in time.
+            // A majority answers heartbeats, but did not confirm the write or read in time.
             return write!(
                 f,
                 "{reachable} of {total} managers are reachable, but {required} did not respond \

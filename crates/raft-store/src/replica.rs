@@ -129,15 +129,18 @@ impl ReplicaConfig {
         let stickiness = Timeouts::leader_stickiness(self.election_range.0);
         let config = Config {
             cluster_name: "swarm".into(),
-            // `ElectionTimer` triggers heartbeats and elections. openraft only uses these values as
-            // the heartbeat and vote RPC timeouts, and as the period during which a follower
-            // rejects other candidates.
+            // `ElectionTimer` triggers heartbeats and elections, so openraft's timer is disabled
+            // and the next three values have other meanings than their names suggest. They are the
+            // timeout of a heartbeat RPC, the timeout of a vote RPC, and the period during which a
+            // follower rejects other candidates. openraft requires them to be in strictly
+            // increasing order, so the first two are set to 80% and 90% of the third.
             enable_tick: false,
             heartbeat_interval: millis(stickiness * 4 / 5),
             election_timeout_min: millis(stickiness * 9 / 10),
             election_timeout_max: millis(stickiness),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_interval),
-            // The compactor purges further according to the current log limits.
+            // Let openraft keep the most entries that the cluster settings can ask for. `Compactor`
+            // purges down to the current setting.
             max_in_snapshot_log_to_keep: self.retained_entries.max(LogLimits::MAX_RETAINED),
             // A follower that lags by this many entries receives a snapshot.
             replication_lag_threshold: self.snapshot_interval.saturating_mul(2),
@@ -171,9 +174,10 @@ struct Inner {
     admission: DiskAdmission,
     snapshot_file: SnapshotFile,
     sealer: Arc<Sealer>,
-    /// Taken when the core starts.
+    /// Holds the restored state machine until `start_core` hands it to the core.
     state_machine: parking_lot::Mutex<Option<StateMachine>>,
-    /// Set once the replica has a Raft ID, which is on open if the ID is already persisted.
+    /// The running core. Set as soon as the replica has a Raft ID: in `open` if the ID is already
+    /// stored, and otherwise in `prepare_join`.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     store: Store,
     leadership: watch::Sender<Leadership>,
@@ -209,7 +213,8 @@ impl Replica {
         );
         let opened = opening.await.map_err(open_error)?;
 
-        // The sealer now owns the keys and removes old ones after a rotation.
+        // The sealer has its own copy of the keys, from which a rotation removes the old ones. Wipe
+        // this copy, so that it does not keep them in memory.
         config.data_keys.wipe();
 
         let runtime = RaftRuntime::start(&config.platform).map_err(fatal_error)?;
@@ -295,8 +300,8 @@ impl Replica {
         let config = Arc::new(inner.config.raft_config()?);
         let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);
         // Create the core on the Raft runtime, so that its tasks are spawned there.
-        let raft =
-            inner.runtime.handle().spawn(core).await.map_err(fatal_error)?.map_err(fatal_error)?;
+        let started = inner.runtime.handle().spawn(core).await.map_err(fatal_error)?;
+        let raft = started.map_err(fatal_error)?;
         let was_in_group = raft.is_initialized().await.map_err(fatal_error)?;
 
         let consensus = ErasedArc::new(Consensus {
@@ -308,7 +313,8 @@ impl Replica {
             commit_timeout: inner.config.commit_timeout,
         });
 
-        // Cannot fail, because only the caller that took the state machine reaches this point.
+        // The cell is still empty: the state machine can be taken only once, so any other call of
+        // this function has returned an error at its start.
         let _ = inner.consensus.set(consensus.clone());
 
         self.spawn_on_raft_runtime(timer.run(consensus.raft.clone()));
@@ -526,7 +532,8 @@ async fn open_storage(
         Ok(OpenedStorage { log, snapshot_file, sealer, state_machine, identity })
     };
 
-    // Only redb can panic here, which it does on some kinds of corruption.
+    // An error of `run_blocking` means that `open` panicked, which redb does on some kinds of
+    // corruption.
     platform.run_blocking(open).await.unwrap_or_else(|_| {
         let message = format!("{} is corrupted", file.display());
         Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message))

@@ -118,7 +118,8 @@ impl Store {
         request_id: Option<&str>,
         mut body: impl FnMut(&mut Transaction) -> Result<R, E> + Send,
     ) -> Result<R, E> {
-        // The output is kept here, so that the commit path is not compiled again for each caller.
+        // Capture the output here, so that `commit` is not generic over `R` and the closure type.
+        // It would otherwise be compiled again for each caller.
         let mut output = None;
         let mut run = |transaction: &mut Transaction| -> Result<(), E> {
             output = Some(body(transaction)?);

@@ -1,8 +1,8 @@
 //! Log backend based on redb. Every commit uses `Durability::Immediate`.
 //!
-//! By default, redb verifies its pages only after a crash, so this module requests that on every
-//! open. Each commit also writes a manifest with the named records and the range of log records,
-//! which detects records that have disappeared.
+//! By default, redb verifies its pages only after a crash, so this module requests a verification
+//! on every open. Each commit also writes a *manifest* with the named records and the range of log
+//! records. Comparing it with the log detects records that have disappeared.
 
 mod file;
 
@@ -144,8 +144,9 @@ impl Redb {
 
     /// Verifies the checksums of all pages, and that the database contents match the manifest.
     fn verify(mut database: Database, path: PathBuf) -> io::Result<Self> {
-        // The manifest does not cover redb's own tables. If its list of free pages is corrupted,
-        // the next commit aborts the process, and the manager never resyncs from its peers.
+        // The manifest does not cover redb's internal tables. Without this check, a corrupted list
+        // of free pages would abort the process at the next commit. The manager would then never
+        // learn that it must restore its data from its peers.
         database.check_integrity().map_err(|e| read_error(&path, e))?;
 
         let transaction = database.begin_read().map_err(|e| read_error(&path, e))?;
@@ -161,6 +162,7 @@ impl Redb {
             return Err(corrupted(&path, "log records do not match the manifest"));
         }
 
+        // Close the tables and the read transaction before the database is handed over.
         drop((log, table, transaction));
         Ok(Self { database, path, manifest: Mutex::new(manifest), full_disk: Arc::default() })
     }
@@ -211,8 +213,8 @@ fn apply_write(
     write: WriteOp,
 ) -> Result<(), redb::StorageError> {
     match write {
-        // redb removes a range of records by retaining none of them.
         WriteOp::Put { index, record } => log.insert(index, &*record).map(|_| ()),
+        // redb removes a range of records by retaining none of them.
         WriteOp::TruncateFrom(index) => log.retain_in(index.., |_, _| false),
         WriteOp::PurgeTo(index) => log.retain_in(..=index, |_, _| false),
         WriteOp::PutNamed { name, record } => {

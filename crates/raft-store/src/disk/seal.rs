@@ -213,6 +213,7 @@ impl hkdf::KeyType for KeyIdLength {
     }
 }
 
+/// Derives an identifier from the key. The key is already random, so HKDF needs no salt.
 fn key_id(data_key: &DataKey) -> io::Result<KeyId> {
     let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, b"").extract(data_key);
     let okm = secret.expand(&[b"swarm raft-store key id"], KeyIdLength).map_err(derive_error)?;

@@ -30,7 +30,7 @@ struct DiskState {
     /// File that backs the database.
     database_file: VolatileFile,
     files: BTreeMap<String, Vec<u8>>,
-    /// Previous contents of files with a replacement that is not durable yet, oldest first.
+    /// Name and previous content of each file whose replacement is not durable yet, oldest first.
     unsynced_replacements: Vec<(String, Option<Vec<u8>>)>,
     latency: LatencyFn,
     powered_off: bool,
@@ -237,6 +237,7 @@ impl LogBackend for SimulatedBackend {
     }
 
     fn allocated_bytes(&self) -> u64 {
+        // The simulation has no preallocation, so it must never limit the log.
         u64::MAX
     }
 }

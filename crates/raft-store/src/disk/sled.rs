@@ -1,8 +1,8 @@
 //! Log backend based on sled, for comparison only. sled's `flush` is not durable, so the file is
 //! also synced explicitly.
 //!
-//! This prevents data loss on power failure, but a crash during recovery can still permanently
-//! corrupt the directory.
+//! The explicit sync prevents data loss on power failure, but a crash during recovery can still
+//! permanently corrupt the directory.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -44,6 +44,7 @@ impl Sled {
         File::open(&self.path).and_then(|f| f.sync_all()).map_err(|e| self.io_error(e))
     }
 
+    /// Adds the removal of the stored log records in `range` to `batch`.
     fn remove(
         &self,
         batch: &mut sled::Batch,
@@ -55,8 +56,8 @@ impl Sled {
         Ok(())
     }
 
-    /// Applies log records as a single batch, so that the log cannot have gaps. Named records use a
-    /// separate batch.
+    /// Applies and empties the batch of log records. A batch is atomic, so the log cannot have
+    /// gaps.
     fn apply(&self, log: &mut sled::Batch) -> io::Result<()> {
         self.log.apply_batch(std::mem::take(log)).map_err(|e| self.io_error(e))
     }

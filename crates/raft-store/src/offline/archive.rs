@@ -161,7 +161,8 @@ pub fn read_archive(
             _ => return Err(MALFORMED),
         }
     };
-    if input.read(&mut [0])? != 0 {
+    let has_trailing_data = input.read(&mut [0])? != 0;
+    if has_trailing_data {
         return Err(ArchiveError::Corrupted("unexpected data after the end marker"));
     }
 
@@ -270,6 +271,7 @@ impl FrameCipher {
         Ok(frame)
     }
 
+    /// Reads and decrypts the next frame. Returns its kind and its plaintext.
     fn read(&mut self, input: &mut impl Read) -> Result<(u8, Vec<u8>), ArchiveError> {
         let mut frame_header = [0; FRAME_HEADER_LEN];
         if read_full(input, &mut frame_header)? < frame_header.len() {

@@ -76,7 +76,8 @@ impl OfflineReplica {
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
 
-        // Without a snapshot, version 0 does not mean that entry 0 has been applied.
+        // Continue after the snapshot. Without one, the version is 0 although entry 0 has not been
+        // applied, so start at that entry.
         let next_index = if replay.last_log_id.is_some() || metadata.purged_index > 0 {
             replay.state.version + 1
         } else {
@@ -160,13 +161,15 @@ pub fn amend_view<E: From<StoreError>>(
     mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,
 ) -> Result<View, E> {
     let index = view.version() + 1;
+    // A transaction keeps the unmodified tables and a copy that it writes to.
     let base = view.clone();
     let working = view.clone();
     let mut transaction = Transaction::new(base, working, index, now);
 
     mutate(&mut transaction)?;
 
-    if transaction.encoded_size().is_none() {
+    let has_writes = transaction.encoded_size().is_some();
+    if !has_writes {
         return Ok(view.clone());
     }
 

@@ -40,6 +40,7 @@ pub(crate) struct Consensus {
 pub(crate) enum ProposeError {
     /// The state is unchanged and the transaction can be retried.
     Retry(StoreError),
+    /// The error must be returned to the caller. After a timeout, the command may still be applied.
     Failed(StoreError),
 }
 
@@ -198,6 +199,7 @@ impl Consensus {
             })
             .collect();
 
+        // Describe the voter set that lacks a quorum or, if none does, the first set.
         let failing = statuses.iter().find(|status| !status.has_quorum()).or(statuses.first());
         let reason = match failing {
             Some(status) => status.to_string(),
@@ -231,7 +233,8 @@ impl Consensus {
         current.membership_config.nodes().map(|(id, address)| address.member(*id)).collect()
     }
 
-    /// Returns the match index of each member. Empty on followers.
+    /// Returns the index of the last entry that each member is known to have, by Raft ID. Empty on
+    /// followers.
     pub(crate) fn match_indexes(&self) -> BTreeMap<u64, u64> {
         let replication = self.metrics().replication.unwrap_or_default();
         replication.into_iter().filter_map(|(id, log_id)| Some((id, log_id?.index))).collect()
@@ -246,8 +249,8 @@ impl Consensus {
     /// Returns the leadership status. This replica is only reported as the leader while a majority
     /// responds to it.
     pub(crate) fn leadership(&self) -> Leadership {
-        // The timer reads the metrics while it holds its lock. Taking that lock while the metrics
-        // are borrowed would reverse the order and could deadlock.
+        // Get the lease duration first. The timer borrows the metrics while it holds its own lock,
+        // so taking that lock while the metrics are borrowed here could deadlock.
         let lease = self.timer.lease_duration();
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();

@@ -76,7 +76,8 @@ impl ElectionTimer {
             };
 
             // Wait for the core to process the trigger, so that triggers do not pile up while it is
-            // blocked on disk I/O.
+            // blocked on disk I/O. The empty query is queued behind the trigger. Either call fails
+            // only if the core has stopped.
             if result.is_err() || raft.with_raft_state(|_| ()).await.is_err() {
                 return;
             }

@@ -2,7 +2,10 @@
 //!
 //! A follower that has observed the exit stops waiting for heartbeats: it campaigns, and it grants
 //! pre-votes. It never accepts another member's claim that the leader has exited, so an election
-//! requires a majority of such observations.
+//! requires that a majority has observed the exit.
+//!
+//! The *lease* is the period after a message from the leader in which a follower rejects other
+//! candidates. A *turn* is a short period in which only one voter campaigns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::erased_arc::ErasedArc;
 use crate::member::Member;
 use crate::transport::Transport;
 
-/// Delay before the first turn, in which the other followers observe the exit.
+/// Delay before the first turn, so that the other followers can observe the exit too.
 const FIRST_TURN_DELAY: Duration = Duration::from_millis(5);
 /// Length of a turn. The voters campaign one at a time, in the order of their Raft IDs, which
 /// avoids split votes.
@@ -71,7 +74,8 @@ async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fa
 
     sleep(FIRST_TURN_DELAY).await;
     for voter in turns {
-        // Repeated, because a message that the leader sent before its exit renews the lease.
+        // Release the lease in every turn, because a message that the leader sent before its exit
+        // may arrive late and renew it.
         if !release_lease(consensus, vote).await? {
             break;
         }
@@ -91,8 +95,9 @@ async fn release_lease(consensus: &Consensus, vote: Vote) -> Result<bool, Fatal<
     }
 
     consensus.timer.clear_leader();
-    // A leadership transfer is the only way to end openraft's lease early. Its target, the former
-    // leader, is never this member, so the request has no other effect and cannot be rejected.
+    // A leadership transfer is the only way to end openraft's lease early. The request names the
+    // former leader as the successor. That is never this member, so the request has no other
+    // effect and cannot be rejected.
     let former_leader = vote.leader_id.voted_for;
     let last_log_id = None;
     let request = TransferLeaderRequest::new(vote, former_leader, last_log_id);

@@ -32,11 +32,11 @@ impl Consensus {
 
         // This query is queued after the heartbeat, so it completes after the heartbeat is
         // processed.
-        let accepted = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
+        let vote_matches = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
         let accepted = tokio::select! {
             biased;
             response = &mut response => return response.map_err(fatal),
-            accepted = accepted => accepted.map_err(fatal)?,
+            accepted = vote_matches => accepted.map_err(fatal)?,
         };
 
         // Prefer the core's response if it is ready, which it is for a rejected heartbeat.

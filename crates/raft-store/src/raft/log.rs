@@ -4,6 +4,9 @@
 //! The writer combines all queued jobs into one batch with one fsync. Writes are only acknowledged
 //! once their batch is durable, and never again after a write has failed. The full log is read and
 //! verified on open, which is cheap because it is purged after every snapshot.
+//!
+//! Besides the entries, the log stores *named records*, such as the vote. *Purging* removes the
+//! oldest entries, and the *purge marker* is the named record with the ID of the last purged entry.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -125,7 +128,7 @@ fn entry_size(entry: &Entry) -> usize {
 
 /// Returns the encryption context that binds a record to its log index.
 fn entry_context(index: u64) -> [u8; 12] {
-    // The dots are placeholders for the index.
+    // The 4-byte prefix is followed by the 8-byte index, for which the dots are placeholders.
     let mut context = *b"log\0........";
     context[4..].copy_from_slice(&index.to_be_bytes());
     context
@@ -209,11 +212,11 @@ impl Log {
 
     /// Re-encrypts all records that use previous data keys.
     pub(crate) async fn reseal(&self) -> io::Result<()> {
-        let mut from = Some(0);
-        while let Some(index) = from {
+        let mut next_index = Some(0);
+        while let Some(index) = next_index {
             let (done, result) = oneshot::channel();
             self.send(Job::Reseal(index, done))?;
-            from = result.await.unwrap_or_else(|_| Err(closed_error()))?;
+            next_index = result.await.unwrap_or_else(|_| Err(closed_error()))?;
         }
         Ok(())
     }
@@ -272,7 +275,7 @@ impl Log {
         let older = self.0.platform.run_blocking(move || shared.read_disk(from, end, max_bytes));
         let mut entries = older.await??;
 
-        // If the read stopped early, appending the cached entries would leave a gap.
+        // If the disk read stopped at `max_bytes`, appending the cached entries would leave a gap.
         let bytes: usize = entries.iter().map(entry_size).sum();
         let reaches_cache = entries.last().is_none_or(|last| last.log_id.index + 1 == cached_from);
         if bytes < max_bytes && reaches_cache {
@@ -365,7 +368,8 @@ pub(crate) fn contents(
 }
 
 impl Tail {
-    /// Returns the first cached index and the cached entries in the range.
+    /// Returns the index at which the cache starts, and the cached entries in `from..to`, stopping
+    /// once `max_bytes` is reached.
     fn cached_range(&self, from: u64, to: u64, max_bytes: usize) -> (u64, Vec<Entry>) {
         let start = match self.entries.first_key_value() {
             Some((first, _)) => *first,
@@ -375,6 +379,7 @@ impl Tail {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let from = from.max(start);
+        // `range` panics if the start is after the end.
         for (_, entry) in self.entries.range(from..to.max(from)) {
             bytes += entry_size(entry);
             entries.push(entry.clone());

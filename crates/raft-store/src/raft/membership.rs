@@ -23,7 +23,7 @@ use crate::quorum::RemovalImpact;
 /// Maximum time for a new member to catch up with the log, which may require a snapshot transfer.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The fate of members that a membership change removes from the voters.
+/// Treatment of the members that a membership change removes from the voters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FormerVoters {
     KeepAsLearners,
@@ -80,14 +80,14 @@ impl Consensus {
             return Ok(());
         }
 
-        // Collect first, because holding the iterator across an await would make the future
-        // `!Send`.
-        let stale: Vec<&MemberState> = members
+        // Remove the members that this node ran before it lost its log. Collect them first, because
+        // holding the iterator across an await would make the future `!Send`.
+        let former_members: Vec<&MemberState> = members
             .iter()
             .filter(|m| m.member.node_id == member.node_id && m.member.raft_id != member.raft_id)
             .collect();
-        for stale in stale {
-            self.remove_from_group(stale).await?;
+        for former in former_members {
+            self.remove_from_group(former).await?;
         }
 
         if existing.is_none() {
@@ -153,16 +153,16 @@ impl Consensus {
         Ok(())
     }
 
-    /// Waits until all members except `target` have responded, so that a new leader does not report
-    /// them as unreachable prematurely.
-    async fn wait_for_heartbeats(&self, target: u64) {
+    /// Waits until all members except `ignored_id` have answered a heartbeat. A new leader would
+    /// otherwise consider the members unreachable that it has not contacted yet.
+    async fn wait_for_heartbeats(&self, ignored_id: u64) {
         let mut metrics = self.raft.metrics();
         let all_responded = async {
             loop {
                 let responded = {
                     let current = metrics.borrow_watched();
                     let mut peers =
-                        current.heartbeat.iter().flatten().filter(|(id, _)| **id != target);
+                        current.heartbeat.iter().flatten().filter(|(id, _)| **id != ignored_id);
                     peers.all(|(_, acked_at)| acked_at.is_some())
                 };
                 if responded || metrics.changed().await.is_err() {
@@ -248,7 +248,8 @@ impl Consensus {
             return Ok(());
         }
 
-        // openraft ends every change with a single set of voters, even one that adds nothing.
+        // openraft leaves joint consensus at the end of every membership change, so request a
+        // change that adds no voters.
         let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.change_membership(no_change, FormerVoters::KeepAsLearners).await
     }

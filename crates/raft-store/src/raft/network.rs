@@ -60,7 +60,7 @@ pub(crate) struct Peer {
     transport: Arc<dyn Transport>,
     platform: Platform,
     target: Member,
-    /// Only set for the heartbeat client.
+    /// Only set for the heartbeat client, whose requests carry the election timeout.
     timer: Option<ElectionTimer>,
 }
 

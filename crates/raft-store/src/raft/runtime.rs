@@ -7,8 +7,8 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::disk::platform::Platform;
 
-/// Number of worker threads. With more than one, the tasks of a heartbeat wake each other across
-/// threads, which costs more than the heartbeat itself. Long computations must use
+/// Number of worker threads. With several, the tasks that handle a heartbeat would wake each other
+/// across threads, which costs more than the heartbeat itself. Long computations must use
 /// [`run_long_computation`].
 const WORKER_THREADS: usize = 1;
 

@@ -13,7 +13,7 @@ use aws_lc_rs::rand;
 use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
-use swarm_disk::is_full;
+use swarm_disk::is_full as is_disk_full;
 use swarm_throttle::Backoff;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -40,9 +40,10 @@ const MAX_FRAME_SIZE: u32 = 4 << 20;
 
 /// Delay before retrying a snapshot write on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Delays after other errors.
+/// Delays before retrying a snapshot write that failed for another reason than a full disk.
 const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(60));
 
+/// The kinds of objects in a snapshot, which are all except `Unknown`.
 const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::Node,
     Kind::Service,
@@ -101,6 +102,7 @@ pub(crate) fn encode_chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
             }
         }
 
+        // An item may span chunks: return at most one chunk, and keep the rest for the next call.
         if pending.is_empty() {
             return None;
         }
@@ -113,6 +115,7 @@ pub(crate) fn encode_chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
 #[derive(Default)]
 pub(crate) struct SnapshotDecoder {
     state: State,
+    /// Received bytes that do not form a complete item yet.
     pending: Vec<u8>,
     item_count: u64,
 }
@@ -149,8 +152,8 @@ impl SnapshotDecoder {
 fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {
     match item {
         SnapshotItem { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
-            let old = None;
-            state.put(state.share_spec(object, old));
+            let previous_version = None;
+            state.put(state.share_spec(object, previous_version));
         }
         SnapshotItem { request: Some(request), object: None } => {
             state.record_request(&request.id, request.version);
@@ -217,7 +220,7 @@ impl SnapshotFile {
                 tracing::warn!(%error, attempts, "failed to write snapshot; retrying");
             }
 
-            let delay = if is_full(&error) { RETRY_DELAY } else { BACKOFF.delay(attempts) };
+            let delay = if is_disk_full(&error) { RETRY_DELAY } else { BACKOFF.delay(attempts) };
             let _ = timeout(delay, self.closing.cancelled()).await;
         }
     }
@@ -256,7 +259,8 @@ impl SnapshotFile {
             return Ok(());
         }
 
-        // The file is opened again for each attempt, because a full disk causes a second one.
+        // `replace_file` calls the closure a second time if the disk is full, so the closure must
+        // open the old file itself in order to read it from the start.
         self.platform.replace_file(&self.dir, FILE_NAME, |file| {
             let mut old = self.platform.open_file(&path)?.ok_or(io::ErrorKind::NotFound)?;
             let mut frames = FrameReader::open(&mut old)?;

@@ -19,7 +19,7 @@ use crate::tables::decode::decode_command;
 use crate::tables::state::State;
 use crate::tables::subscription::Publisher;
 
-/// Size in bytes from which applying a command could delay heartbeats.
+/// Commands of at least this size in bytes take long enough to apply that they delay heartbeats.
 const LARGE_COMMAND_BYTES: usize = 32 << 10;
 
 /// Tables at a snapshot version. Shares memory with the current tables.
@@ -153,7 +153,8 @@ impl RaftStateMachine<Types> for StateMachine {
                 responder.send(reply);
             }
 
-            // A replica that catches up applies thousands of entries in one call.
+            // A replica that catches up applies thousands of entries in one call, so yield to the
+            // other tasks of the runtime occasionally.
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
@@ -209,7 +210,8 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
         let meta = self.meta.clone();
         let snapshot = self.snapshot.clone();
 
-        // Replacing the previous snapshot frees the objects that only it has, which can take long.
+        // Replacing the previous snapshot frees the objects that the current tables no longer
+        // share with it, which can take long.
         run_long_computation(|| {
             let mut latest = self.latest.lock();
             // A newer snapshot may have arrived from the leader during the write.

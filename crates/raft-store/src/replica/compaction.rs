@@ -1,14 +1,19 @@
 //! Log compaction by entry count and by size.
 //!
-//! openraft snapshots after a fixed number of entries and retains a fixed tail. This module also
-//! applies lower limits from the cluster settings, snapshots after a size threshold, and purges the
-//! retained tail if it is too large.
+//! openraft takes a snapshot after a fixed number of entries, and then *purges* the entries that it
+//! covers, except for a fixed number that are *retained* for slow followers. This module applies
+//! the lower counts from the cluster settings. It also limits the size in bytes, both of the
+//! entries since the last snapshot and of the whole log.
 
 use tokio::sync::watch;
 
 use crate::raft::consensus::Consensus;
 use crate::raft::log::Log;
 use crate::raft::snapshot::SnapshotFile;
+
+/// The whole log, including the retained entries, may be this many times as large as the entries
+/// that trigger a snapshot.
+const TOTAL_SIZE_FACTOR: u64 = 2;
 
 /// Limits on the log length, in entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +43,10 @@ pub(super) struct Compactor {
 impl Compactor {
     /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full
     /// disk.
-    pub(super) async fn compact(&self, consensus: &Consensus, is_full: bool) {
+    pub(super) async fn compact(&self, consensus: &Consensus, is_disk_full: bool) {
         self.compact_by_count(consensus).await;
-        let threshold = if is_full {
+
+        let threshold = if is_disk_full {
             self.snapshot_threshold_bytes.min(self.log.max_bytes_when_full())
         } else {
             self.snapshot_threshold_bytes
@@ -51,21 +57,22 @@ impl Compactor {
             return;
         }
 
-        // A snapshot rewrites all tables, so it is not worthwhile until the log is as large.
-        let max_bytes =
-            if is_full { threshold } else { threshold.max(self.snapshot_file.size_bytes()) };
+        // A snapshot rewrites all tables, so it is not worthwhile until the new entries are as
+        // large as the last snapshot. On a full disk, bounding the log matters more.
+        let max_new_bytes =
+            if is_disk_full { threshold } else { threshold.max(self.snapshot_file.size_bytes()) };
         let snapshot_index = consensus.metrics().snapshot.map(|log_id| log_id.index);
         let trigger = consensus.raft.trigger();
 
         // The triggers fail only if the core has stopped, which `spawn_monitor` handles.
-        if self.log.bytes_after(snapshot_index) > max_bytes {
+        if self.log.bytes_after(snapshot_index) > max_new_bytes {
             let _ = trigger.snapshot().await;
             return;
         }
 
-        // The entries that are retained for slow followers can be large too. Only those that the
-        // snapshot covers can be purged.
-        if let Some(purge_index) = self.log.purge_index_to_fit(2 * max_bytes)
+        // No snapshot is due, but the retained entries can make the log too large. Purge the
+        // oldest, but none that the snapshot does not cover.
+        if let Some(purge_index) = self.log.purge_index_to_fit(TOTAL_SIZE_FACTOR * max_new_bytes)
             && let Some(snapshot_index) = snapshot_index
         {
             let _ = trigger.purge_log(purge_index.min(snapshot_index)).await;

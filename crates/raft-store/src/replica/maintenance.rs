@@ -16,8 +16,8 @@ use crate::erased_arc::ErasedArc;
 use crate::member::MemberState;
 use crate::raft::consensus::Consensus;
 
-/// Interval between rounds while the log does not change. The disk can fill up, and a member can
-/// fail.
+/// Interval between rounds while the log does not change. Rounds are still needed then, because the
+/// disk can fill up or a member can fail.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between rounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(150);

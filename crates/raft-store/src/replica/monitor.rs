@@ -18,7 +18,8 @@ use crate::error::report_fatal;
 use crate::member::{Leadership, Member};
 use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
 
-/// Does not hold the [`Replica`], which owns the runtime that the monitor runs on.
+/// Publishes the state of the core. It holds clones of the channels instead of the [`Replica`],
+/// because the replica owns the runtime that the monitor runs on.
 struct Monitor {
     consensus: ErasedArc<Consensus>,
     leadership: watch::Sender<Leadership>,
@@ -62,11 +63,11 @@ impl Replica {
 impl Monitor {
     async fn run(self) {
         let mut metrics = self.consensus.raft.metrics();
-        let mut last_log = None;
+        let mut last_positions = None;
         let mut is_core_running = true;
 
         let message = loop {
-            // The group is published first, so that it contains the published leader.
+            // Publish the members first, so that a subscriber finds the new leader among them.
             self.publish_group();
             let current = self.consensus.leadership();
             // A leader loses its lease if the other members fall silent, which changes no metrics.
@@ -77,13 +78,14 @@ impl Monitor {
                 changed
             });
 
-            let (state, log) = {
+            // Wake the maintenance task if an entry was appended or applied, or a snapshot taken.
+            let (state, positions) = {
                 let current = metrics.borrow_watched();
-                let log = (current.last_log_index, current.last_applied, current.snapshot);
-                (current.running_state.clone(), Some(log))
+                let positions = (current.last_log_index, current.last_applied, current.snapshot);
+                (current.running_state.clone(), Some(positions))
             };
-            if last_log != log {
-                last_log = log;
+            if last_positions != positions {
+                last_positions = positions;
                 self.log_changed.notify_one();
             }
 

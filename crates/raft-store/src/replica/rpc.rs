@@ -106,8 +106,9 @@ impl Replica {
             let response = consensus.raft.pre_vote(request).await.map_err(fatal_error)?;
             let mut reply = WireVoteResponse::from(response);
 
-            // openraft's lease has a fixed length, but the leader may have requested a longer
-            // timeout, and time during which this member was not running does not count.
+            // openraft stops rejecting candidates after a fixed time without a heartbeat. The timer
+            // may still consider the leader alive, because it allows for a longer timeout that the
+            // leader requested, and for time during which this member was not running.
             if consensus.timer.has_live_leader() {
                 reply.granted = false;
             }

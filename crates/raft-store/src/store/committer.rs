@@ -189,7 +189,7 @@ impl Committer {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // A panicking transaction aborts its batch but leaves the queue usable.
+        // The mutex is not poisoned by a transaction that panics, which only aborts its batch.
         self.queue.lock()
     }
 
@@ -269,7 +269,8 @@ impl Committer {
                 Attempt::Added(result) => {
                     Submission::Joined(result, self.open_batch(queue, consensus, term, batch))
                 }
-                // An empty batch accepts any transaction within the size limit.
+                // An empty batch has space for any transaction within the size limit, so this one
+                // must be too large.
                 Attempt::Full => Submission::NoWrites(Err(too_large_error().into()), None),
             };
         };
@@ -333,8 +334,9 @@ impl Committer {
         outcome_tx.send_replace(Some(outcome));
     }
 
-    /// Yields so that callers of the previous command can join. They often submit again
-    /// immediately, and one large command needs less disk I/O than two alternating ones.
+    /// Yields so that the callers of the previous command, which often submit again immediately,
+    /// can join this batch. Otherwise the callers would split into two groups whose commands
+    /// alternate, which needs more syncs.
     async fn wait_for_more_transactions(&self, id: u64) {
         let mut last_count = 0;
         let mut idle_yields = 0;
@@ -387,8 +389,9 @@ impl Committer {
             return result.ok().and_then(|outcome| outcome.clone()).unwrap_or_else(stopped_outcome);
         }
 
-        // A batch that is still open will never be proposed, so its callers can be sure that
-        // nothing was written. One that is in flight may still be applied.
+        // The wait has timed out. If the batch is still open, abandon it, so that its callers can
+        // be sure that nothing was written. If it is in flight, it has no outcome yet and may still
+        // be applied, which `Timeout` expresses.
         let not_proposed = Outcome::Failed(consensus.no_quorum_error());
         let mut queue = self.queue();
         queue.abandon_open_batch(|open| open.id == pending.id, not_proposed);
@@ -410,7 +413,7 @@ fn run_in_batch<R, E: From<StoreError>>(
         return Attempt::NoWrites(Err(StoreError::DuplicateRequest { request_id, version }.into()));
     }
 
-    // The caller has verified that the batch is not aborted.
+    // `begin` fails only for an aborted batch, which `run_transaction` has already abandoned.
     let Some(mut transaction) = batch.begin() else { return Attempt::Full };
     let response = body(&mut transaction);
     let (result, bytes) = match (response, transaction.encoded_size()) {

@@ -145,8 +145,9 @@ fn validate_action(
         Some(Act::Update(object)) => {
             let (kind, id) = validated_key(&object)?;
             let old = require_object(base, kind, &id)?;
-            // A batch sends objects that already have their new version, so it states the version
-            // that they replace separately.
+            // A command from a batch contains objects that already have their new version, and
+            // gives the replaced version in `base_version`. If that is unset (0), the object's own
+            // version is the one that it replaces.
             let expected = if base_version == 0 { object::version(&object) } else { base_version };
             let actual = object::version(&old);
             if expected != actual {

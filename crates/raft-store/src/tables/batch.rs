@@ -126,7 +126,8 @@ impl Batch {
             return;
         }
 
-        // The writes of the first transaction are indexed only when a second one arrives.
+        // Most batches have one transaction, so `positions` is filled only when a second one
+        // arrives. Add the writes of the first one if they are still missing.
         let unindexed = self.writes.iter().enumerate().skip(self.positions.len());
         self.positions.extend(unindexed.map(|(position, write)| (write.key, position)));
         for write in writes {

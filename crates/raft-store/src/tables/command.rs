@@ -45,7 +45,7 @@ pub(crate) fn encode(
     let trailer = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
     out.extend_from_slice(&trailer.encode_to_vec());
 
-    // The log caches the command, and accounts only for its length.
+    // The log's cache counts only the command's length, so spare capacity would go unnoticed.
     out.shrink_to_fit();
     out.into()
 }

@@ -41,7 +41,7 @@ impl<T> From<&Id<T>> for Key {
 }
 
 impl Key {
-    /// Smallest possible ID.
+    /// The key of the empty ID, which sorts before all others.
     pub(crate) const MIN: Self = Self(0, 0, 0, 0);
     /// Sentinel for strings that are too long. [`validate`] ensures that no object has this ID.
     const INVALID: Self = Self(u64::MAX, u64::MAX, u64::MAX, u64::MAX);

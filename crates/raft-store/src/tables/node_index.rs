@@ -1,8 +1,8 @@
 //! Task IDs by node.
 //!
-//! A commit that assigns tasks adds one or two to each of thousands of nodes. In a persistent tree,
-//! each of them would copy several pages, so additions are prepended to a short list and moved to
-//! the node's tree in batches.
+//! A commit that assigns tasks adds one or two tasks to each of thousands of nodes. Inserting into
+//! a persistent tree copies several of its pages, so new tasks are instead prepended to a short
+//! list, and moved to the node's tree in batches.
 
 use std::sync::Arc;
 
@@ -53,6 +53,7 @@ impl Tasks {
 
     /// Moves the additions to the tree and applies `edit` to it.
     fn edit_tree<R>(tasks: &mut Arc<Self>, edit: impl FnOnce(&mut OrdSet<Key>) -> R) -> R {
+        // Edit in place if there are no additions and no clone of the index shares the tree.
         if let Some(Self::Tree(tree)) = Arc::get_mut(tasks) {
             return edit(tree);
         }

@@ -209,7 +209,8 @@ fn node_key(task: &Task) -> Key {
     task.node_id().map_or(UNASSIGNED, Key::from)
 }
 
-/// The index of the tasks that should stop has a single key.
+/// Returns the key for `tasks_desired_to_stop`, or `None` if the task does not belong in that
+/// index. The index is a plain set, so all of its tasks have the key `()`.
 fn stop_key(task: &Task) -> Option<()> {
     if task.should_run() { None } else { Some(()) }
 }
@@ -278,7 +279,7 @@ impl State {
     }
 
     /// Wraps an object for storage. Tasks with the same service and spec version share one spec
-    /// allocation. `old` is the stored version of the object, if it is at hand.
+    /// allocation. `old` is the stored version of the object, if the caller has it.
     pub(crate) fn share_spec(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let stored = old.and_then(Task::from_object).and_then(|old| old.spec.as_ref());
@@ -294,7 +295,8 @@ impl State {
         Arc::new(object)
     }
 
-    /// Replaces the task's spec with the equal spec of a sibling, if there is one.
+    /// Replaces the task's spec with that of a stored task of the same service and spec version, if
+    /// the two specs are equal.
     pub(crate) fn share_task_spec(&self, task: &mut Task) {
         let mut siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
         let sibling = siblings.next().and_then(|id| self.table(Kind::Task).get(*id));

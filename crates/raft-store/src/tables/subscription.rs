@@ -16,9 +16,9 @@ use crate::tables::view::View;
 /// Number of changes retained for lagging and resuming subscribers. Each change holds the previous
 /// object, which totals about 10 MB with large tasks.
 const MAX_BUFFERED_CHANGES: usize = 4096;
-/// Number of changes to other objects that outlast the task changes around them. Each version of a
-/// service holds its revisions, about 60 kB, and without task changes in between, a buffer of the
-/// full size would fill up with them.
+/// Number of changes that the buffer without tasks retains even after the buffer of all changes has
+/// evicted them. The number is smaller than `MAX_BUFFERED_CHANGES`, because these objects are
+/// large: each version of a service holds its revisions, about 60 kB.
 const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 
 /// Error for a subscriber that missed commits and must restart from a full view with
@@ -54,8 +54,8 @@ impl History {
         let any_version = u64::MAX;
         self.all.evict(MAX_BUFFERED_CHANGES, any_version);
 
-        // The commits in both buffers share their objects, so evicting one that `all` still has
-        // would free no memory.
+        // Both buffers share their objects, so evicting a commit that `all` still has would free no
+        // memory. Therefore evict only up to the version that `all` has evicted.
         self.without_tasks.evict(MIN_BUFFERED_WITHOUT_TASKS, self.all.evicted_version);
     }
 }
@@ -300,15 +300,16 @@ impl Subscription {
         let is_last = next.as_ref().is_some_and(|commit| {
             recent.commits.back().is_some_and(|last| last.version == commit.version)
         });
-        // Skipped task changes must advance the view too, which would otherwise retain the old
-        // tasks.
+        // If there is nothing to yield, any newer commits changed only tasks. The view must advance
+        // past them too, or it would keep the old tasks in memory.
         let has_skipped = buffer == Buffer::WithoutTasks && next.is_none();
-        if !is_last && !has_skipped {
+        let is_up_to_date = is_last || has_skipped;
+        if !is_up_to_date {
             return Ok(next);
         }
 
-        // The view is read under the lock, so that it matches the history. Replacing the old one
-        // can free many objects, which must not delay commits.
+        // Read the new view under the lock, so that it matches the history. Release the lock before
+        // dropping the old view, which can free many objects and must not delay commits.
         let view = self.publisher.view();
         drop(history);
         if has_skipped {

@@ -8,8 +8,8 @@ use swarm_api::{Service, Task, TaskState};
 
 use super::key::Key;
 
-/// Summary of a service's tasks. If it is equal in two committed views of one store, so are the
-/// tasks.
+/// Summary of a service's tasks. If two committed views of one store have equal summaries for a
+/// service, they also have equal tasks for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TaskSummary {
     /// Number of tasks in any state.

@@ -68,8 +68,8 @@ impl Transaction {
             return Err(already_exists::<T>(object.name()));
         }
 
-        // If this transaction has removed the object before, its undo record still has the version
-        // of the removed object, on which no later update may be based.
+        // If this transaction removed an object with the same ID, the undo record still has that
+        // object's version. Reset it, so that `update` rejects a copy of the removed object.
         let old = None;
         let position = self.put(object, old);
         self.undo_log[position].base_version = 0;
@@ -81,7 +81,8 @@ impl Transaction {
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let old = Arc::clone(self.require_existing::<T>(object.id())?);
 
-        // A caller may update an object twice from the same copy, whose version is then outdated.
+        // A caller may update an object twice from the same copy. That copy has the version from
+        // before this transaction's first write, so this version is accepted too.
         let expected = object.version();
         let actual = object::version(&old);
         if expected != actual && self.base_version(object.id()) != Some(expected) {
@@ -151,7 +152,8 @@ impl Transaction {
         let id = Key::from(object.id());
         let mut meta = self.meta;
 
-        // An object that the batch has removed and created again is replicated as an update.
+        // Keep the creation time of the replaced object. If the batch has removed the object and
+        // now creates it again, replicas see an update, so take the time from before the batch.
         if let Some(old) = old.or_else(|| self.base.0.table(T::KIND).get(id).map(Arc::as_ref)) {
             meta.created_at = object::meta(old).and_then(|m| m.created_at);
             meta.created_index = object::meta(old).map_or(0, |m| m.created_index);

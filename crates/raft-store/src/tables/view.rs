@@ -155,7 +155,8 @@ impl View {
     /// Returns the nodes that the hostname can refer to. Empty for other kinds.
     ///
     /// A host that left and rejoined has old entries that are down. They are omitted if exactly one
-    /// node is up, unless that node has a hostname conflict.
+    /// node is up. A *hostname conflict* means that another node registered the name first. If the
+    /// node that is up has one, all entries are returned, so that the name is ambiguous.
     fn by_hostname<'a, T: Stored>(&'a self, hostname: &str) -> Vec<&'a T> {
         if T::KIND != Node::KIND {
             return Vec::new();
@@ -163,27 +164,30 @@ impl View {
 
         let mut up = Vec::new();
         let mut down = Vec::new();
-        let mut has_conflict = false;
+        let mut is_any_up_in_conflict = false;
         for object in self.0.table(T::KIND).iter() {
             let Some(node) = Node::from_object(object) else { continue };
 
             if node.hostname() != hostname {
                 continue;
             }
-            // A node that renames itself must not make another node's name ambiguous.
-            if node.is_renamed() && node.has_hostname_conflict() {
+            // Ignore a node that has changed its hostname to one that was already in use. It could
+            // otherwise make the name of any other node ambiguous.
+            let took_used_name = node.is_renamed() && node.has_hostname_conflict();
+            if took_used_name {
                 continue;
             }
 
             if node.is_down() {
                 down.push(object);
             } else {
-                has_conflict |= node.has_hostname_conflict();
+                is_any_up_in_conflict |= node.has_hostname_conflict();
                 up.push(object);
             }
         }
 
-        let candidates = if up.len() == 1 && !has_conflict { up } else { [up, down].concat() };
+        let has_clear_owner = up.len() == 1 && !is_any_up_in_conflict;
+        let candidates = if has_clear_owner { up } else { [up, down].concat() };
         candidates.into_iter().filter_map(downcast).collect()
     }
 
@@ -252,7 +256,8 @@ impl View {
         self.get(task.node_id()?)
     }
 
-    /// Returns the node with the current copy, unless there is no copy or the node was removed.
+    /// Returns the node that holds the volume's current copy, or `None` if there is no copy or the
+    /// node was removed.
     pub fn owner_of(&self, volume: &Volume) -> Option<&Node> {
         self.get(volume.node_id()?)
     }

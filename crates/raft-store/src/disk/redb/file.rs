@@ -15,12 +15,11 @@ use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use swarm_disk::{DiskSpace, is_full, with_reserved_space};
+use swarm_disk::{DiskSpace, is_full as is_disk_full, with_reserved_space};
 
-/// Preallocation size in bytes, capped at one eighth of the disk. This is several times the log
-/// size that is allowed on a full disk.
+/// Desired preallocation in bytes. It is several times the log size that is allowed on a full disk.
 const PREALLOCATE_BYTES: u64 = 64 << 20;
-/// Divisor of the total disk size that caps the preallocation.
+/// On a small disk, the preallocation is limited to the disk size divided by this number.
 const PREALLOCATE_DIVISOR: u64 = 8;
 /// Retry interval for writes on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,6 +36,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct FullDiskPolicy {
     /// Maximum wait per write, in milliseconds.
     max_wait_ms: AtomicU64,
+    /// Whether a write is currently waiting for disk space.
     waiting: AtomicBool,
     /// Set if the filesystem did not preallocate the requested space.
     preallocation_failed: AtomicBool,
@@ -73,7 +73,7 @@ impl FullDiskPolicy {
             let result = with_reserved_space(path, &mut write);
             // The limit is read again each time, because `set_wait` can end the wait.
             let max_wait = Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
-            let waiting = result.as_ref().is_err_and(is_full) && start.elapsed() < max_wait;
+            let waiting = result.as_ref().is_err_and(is_disk_full) && start.elapsed() < max_wait;
             let was_waiting = self.waiting.swap(waiting, Ordering::AcqRel);
             if waiting != was_waiting {
                 tracing::warn!(path = %path.display(), waiting,
@@ -91,7 +91,7 @@ impl FullDiskPolicy {
 #[derive(Debug)]
 pub(super) struct PreallocatedFile {
     backend: FileBackend,
-    /// Second handle to the same file.
+    /// Second handle to the same file, for `fallocate`. The backend does not expose its own.
     file: File,
     path: PathBuf,
     full_disk: Arc<FullDiskPolicy>,
@@ -119,6 +119,7 @@ impl PreallocatedFile {
         let allowed = previous_bytes.max(allocated + space.free_bytes / 2);
         let mut target = desired.min(allowed);
 
+        // If the space is not available after all, try again with half the size.
         while target > allocated_bytes(&self.path) {
             match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
                 Err(Errno::NOSPC | Errno::DQUOT) => target /= 2,

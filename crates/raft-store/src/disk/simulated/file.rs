@@ -54,10 +54,12 @@ impl Operation {
 
     /// Applies the operation fully, partially or not at all.
     fn apply_randomly(&self, image: &mut Vec<u8>, rng: &mut StdRng) {
+        // An operation is lost, torn or applied with equal probability. Only a write can be torn.
         const LOST: i32 = 0;
         const TORN: i32 = 1;
+        const OUTCOME_COUNT: i32 = 3;
 
-        match (rng.random_range(0..3), self) {
+        match (rng.random_range(0..OUTCOME_COUNT), self) {
             (LOST, _) => {}
             (TORN, Self::Write(offset, data)) => {
                 for (n, sector) in data.chunks(SECTOR_SIZE).enumerate() {

@@ -1,7 +1,8 @@
 //! Follower-side election timer. The caller supplies the current time and the random jitter.
 //!
-//! Only time during which this member was running is counted. A member that was not scheduled for
-//! two seconds could not receive heartbeats, so that time is no evidence of a leader failure.
+//! Only time during which this member was running is counted. If an overloaded host does not
+//! schedule the process for a while, it cannot receive heartbeats, so their absence is no evidence
+//! of a leader failure.
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ impl LeaderTimer {
             timeouts,
             ack_age: Duration::ZERO,
             last_tick: now,
-            // This is the latency that results in `election_timeout`.
+            // Start with the latency for which `Self::election_timeout` returns the same timeout.
             current_max_latency: election_timeout / LATENCY_FACTOR,
             previous_max_latency: Duration::ZERO,
             window_start: now,

@@ -39,13 +39,15 @@ impl Timeouts {
     }
 
     /// Returns the maximum time that one tick of a follower counts toward its timeout. A follower
-    /// whose tick is later than that was not running.
+    /// whose tick is later than that was not running. At 30% of the minimum timeout, a single
+    /// pause cannot make the timer expire; by default, it is slightly above the heartbeat interval.
     pub(crate) fn max_tick(&self) -> Duration {
         self.election_range.0 * 3 / 10
     }
 
     /// Returns the randomized timeout for a `jitter` between 0 and 1.
     pub(crate) fn with_jitter(&self, election_timeout: Duration, jitter: f64) -> Duration {
+        // At the maximum jitter, the timeout grows by the ratio of the upper to the lower bound.
         let (min, max) = self.election_range;
         let spread = max.as_secs_f64() / min.as_secs_f64() - 1.0;
         election_timeout.mul_f64(1.0 + spread * jitter)
@@ -58,7 +60,8 @@ impl Timeouts {
 
     /// Returns the delay before the next election after `attempts` failed elections.
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
-        // There is no leader to protect, so the first delay is shorter than an election timeout.
+        // There is no leader to protect, so the first delay is shorter than an election timeout:
+        // between 250 and 750 ms with the default range.
         let min = self.election_range.0 / 4;
         let max = self.election_range.1 / 2;
         let first = min + max.saturating_sub(min).mul_f64(jitter);
@@ -66,7 +69,8 @@ impl Timeouts {
     }
 
     /// Returns the time after the last leader contact during which followers reject other
-    /// candidates.
+    /// candidates. It is a quarter shorter than the election timeout, so that the other followers
+    /// are ready to vote when the first one starts an election.
     pub(crate) fn leader_stickiness(election_timeout: Duration) -> Duration {
         election_timeout * 3 / 4
     }

@@ -11,9 +11,9 @@ const SPACE_AMPLIFICATION: u64 = 3;
 const HEADROOM_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Returns whether more entries can be accepted. `writable_bytes` is only set if the disk is
-    /// full, and is the space that can still be written. In that case, space must remain for votes
-    /// and the purge marker.
+    /// Returns whether more entries can be accepted. `writable_bytes` is `None` unless the disk is
+    /// full, and otherwise the space that can still be written. On a full disk, the log must leave
+    /// space for votes and the purge marker.
     pub(crate) fn has_capacity(&self, writable_bytes: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
         if backend.is_waiting_for_space() {
@@ -29,8 +29,10 @@ impl Log {
     /// Returns the total entry size in bytes to retain while the disk is full.
     pub(crate) fn max_bytes_when_full(&self) -> u64 {
         let allocated = self.0.backend().map_or(0, |backend| backend.allocated_bytes());
-        // Use a quarter of the entry bytes that the allocation could hold.
-        (allocated / (4 * SPACE_AMPLIFICATION)).max(HEADROOM_BYTES)
+        // Retain a quarter of the entry bytes that the allocation could hold, which leaves most of
+        // it for new entries.
+        let capacity = allocated / SPACE_AMPLIFICATION;
+        (capacity / 4).max(HEADROOM_BYTES)
     }
 
     /// Aborts writes that are waiting for disk space, in preparation for closing the log.

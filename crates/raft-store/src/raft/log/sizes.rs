@@ -15,6 +15,7 @@ impl EntrySizes {
         Self { first_index, sizes: VecDeque::new() }
     }
 
+    /// Returns the position of the entry `index` in `sizes`.
     fn offset(&self, index: u64) -> usize {
         usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX)
     }
@@ -44,6 +45,7 @@ impl EntrySizes {
     /// Returns the index up to which entries must be purged to leave at most `bytes`, or `None` if
     /// the log already fits.
     pub(super) fn purge_index_to_fit(&self, bytes: u64) -> Option<u64> {
+        // Keep the newest entries while they fit. The first that does not is the last to purge.
         let mut remaining = bytes;
         for (offset, size) in self.sizes.iter().enumerate().rev() {
             match remaining.checked_sub(*size as u64) {

@@ -68,6 +68,7 @@ impl Drop for Writer {
 struct Batch {
     writes: Vec<WriteOp>,
     waiters: Vec<Waiter>,
+    /// Index of the last entry that the batch appends, if any.
     last_index: Option<u64>,
     /// Action that closes the batch and runs after it is written.
     next_action: Option<NextAction>,
@@ -89,6 +90,7 @@ impl Batch {
     }
 }
 
+/// A job that cannot be part of a batch.
 enum NextAction {
     Reseal(u64, oneshot::Sender<io::Result<Option<u64>>>),
     Stop(oneshot::Sender<()>),
