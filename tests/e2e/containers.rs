@@ -323,9 +323,15 @@ fn killed_daemon_neither_loses_nor_leaks_containers() {
     let id_and_pid = || host.docker("inspect -f '{{.Id}} {{.State.Pid}}' stays").ok();
     let (before, expected) = (host.resource_summary(), id_and_pid());
     for round in 0..6 {
-        let work =
-            "while :; do docker exec stays true; docker run --rm -v /kept busybox true; done";
-        let mut workload = host.docker.shell_command(work);
+        // The round that waits for a second shim needs it to outlive the polling interval. With
+        // `true`, it exists for a few percent of each iteration on a busy host.
+        let command = if round % 3 == 1 { "sleep 0.5" } else { "true" };
+        // The loop ends with the test, also if the test panics.
+        let work = format!(
+            "while kill -0 $PPID; do \
+             docker exec stays true; docker run --rm -v /kept busybox {command}; done"
+        );
+        let mut workload = host.docker.shell_command(&work);
         let mut workload = workload.stderr(Stdio::null()).spawn().expect("failed to start shell");
         eventually("a container is being created, running or being removed", || {
             match (round % 3, host.container_dir_count(), host.cluster.shim_pids().len()) {
