@@ -410,12 +410,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let mut updates = request.into_inner().updates;
         let mut rejected = self.reject_foreign_updates(&node_id, &mut updates);
 
-        let (reply, write_result) = oneshot::channel();
-        let memory = self.shared.report_memory.reserve(&updates).await;
-        let report = Report { node_id, updates, _memory: memory, reply };
-        self.reports.send(report).await.map_err(|_| term_expired())?;
+        let queue_and_wait = async {
+            let (reply, write_result) = oneshot::channel();
+            let memory = self.shared.report_memory.reserve(&updates).await;
+            let report = Report { node_id, updates, _memory: memory, reply };
+            self.reports.send(report).await.ok()?;
+            write_result.await.ok()
+        };
 
-        let written = write_result.await.map_err(|_| term_expired())?;
+        // The queue outlives `run`, so nothing answers a report that is in it when the term ends.
+        let result = self.shared.leadership_lost.run_until_cancelled(queue_and_wait).await;
+        let written = result.flatten().ok_or_else(term_expired)?;
         rejected.extend(written.map_err(write_failure_status)?);
         Ok(Response::new(UpdateTaskStatusResponse { rejected }))
     }

@@ -63,3 +63,28 @@ async fn repeated_panics_are_reported_and_mark_no_node_down() {
     leader.report_states(&agent, &report).await.unwrap();
     assert_eq!(world.tasks("web")[0].state(), TaskState::Running);
 }
+
+#[tokio::test(start_paused = true)]
+async fn queued_report_fails_when_the_term_ends() {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |_| {});
+    world.run_passes();
+    let task = world.tasks("web").remove(0);
+    let report = [(task.id.as_str(), TaskState::Running)];
+
+    // As after a panic, the dispatcher is not running, so the report stays in the queue.
+    let stop = CancellationToken::new();
+    let store = world.store.clone();
+    let dispatcher = Dispatcher::with_managers(store, Managers::Standalone, clock(), stop.clone());
+    let leader = TestDispatcher { dispatcher, _guard: stop.clone().drop_guard() };
+    let agent = leader.open_session("a").await;
+
+    let end_term = async {
+        sleep_secs(1.0).await;
+        stop.cancel();
+    };
+    let send = tokio::time::timeout(Duration::from_secs(60), leader.report_states(&agent, &report));
+    let (result, ()) = tokio::join!(send, end_term);
+
+    assert_eq!(result.expect("the report should end").unwrap_err().code(), Code::Unavailable);
+}
