@@ -164,7 +164,9 @@ mod tests {
         let samples = history(156).since(UnixTime::EPOCH);
         assert_eq!(times(&samples)[..5], [60, 120, 180, 185, 190]);
         assert_eq!((samples[0].memory_bytes, samples.len()), (6, 3 + 120));
-        assert_eq!(times(&history(156).since(UnixTime::from_nanos(770))), [770, 775, 780]);
+
+        let from = UnixTime::from(Timestamp { seconds: 770, nanos: 0 });
+        assert_eq!(times(&history(156).since(from)), [770, 775, 780]);
     }
 
     #[test]
