@@ -5,7 +5,7 @@
 //! once their batch is durable, and never again after a write has failed. The full log is read and
 //! verified on open, which is cheap because it is purged after every snapshot.
 //!
-//! Besides the entries, the log stores *named records*, such as the vote. *Purging* removes the
+//! The log also stores *named records*, such as the vote. *Purging* removes the
 //! oldest entries, and the *purge marker* is the named record with the ID of the last purged entry.
 
 use std::collections::BTreeMap;
