@@ -80,11 +80,17 @@ pub fn next_role_change(
         return None;
     }
 
-    // Promote a spare first. An unreachable manager is demoted only once the target is met again.
-    let reachable =
-        members.iter().filter(|state| state.is_voter && (state.reachable || state.is_leader));
-    if reachable.count() < target {
+    // Only overdue managers are replaced. A leader that is cut off for a moment sees all others as
+    // unreachable, and would otherwise promote a second spare for one lost manager.
+    let voters: Vec<&MemberState> = members.iter().filter(|state| state.is_voter).collect();
+    if voters.len().saturating_sub(overdue.len()) < target {
         return find_spare(view).map(|node| RoleChange::Promote(node.id().to_owned()));
+    }
+
+    // An overdue manager is demoted only once the target is met again.
+    let reachable = voters.iter().filter(|state| state.reachable || state.is_leader);
+    if reachable.count() < target {
+        return None;
     }
 
     let candidate = overdue

@@ -98,6 +98,21 @@ async fn demotes_unreachable_manager_once_spare_is_reachable() {
 }
 
 #[tokio::test]
+async fn brief_outage_during_a_replacement_promotes_no_second_spare() {
+    let replacement = node("m4", NodeRole::Manager, true);
+    let spare = node("w1", NodeRole::Worker, true);
+    let view = store(3, &with_three_managers(&[replacement, spare])).await.view();
+
+    let mut outages = Outages::default();
+    outages.update(&members(4, &["m3"]), START);
+    let now = START + REPLACE_AFTER;
+    let two_down = members(4, &["m2", "m3"]);
+    outages.update(&two_down, now);
+
+    assert_eq!(next_role_change(&view, &two_down, &outages, now), None);
+}
+
+#[tokio::test]
 async fn waits_for_quorum_spare_and_pending_changes() {
     let one_down = members(3, &["m3"]);
     // Spares that are down, drained or already being promoted are not eligible.
