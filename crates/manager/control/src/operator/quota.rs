@@ -4,7 +4,7 @@
 //! it. All other objects share one quota, so creating more stacks does not raise the limit. A
 //! transaction is rejected only if it increases the usage of an exhausted resource.
 //!
-//! A quota is identified by a *key*: the name of its stack, or [`SHARED_KEY`].
+//! A quota is identified by a *key*: the name of its stack, or `SHARED_KEY`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
