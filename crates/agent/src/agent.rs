@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use swarm_api::id::IdBuf;
 use swarm_api::{DiskPressure, Node, Task};
 use swarm_ca::Credentials;
@@ -28,6 +29,7 @@ use crate::http_proxy::{self, HttpProxy, HttpProxyConfig};
 use crate::images::fetch::Fetcher;
 use crate::local_state::LocalState;
 use crate::logs;
+use crate::machine::LocalMachine;
 use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::drain::DrainWaiter;
 use crate::networks::{Networks, NetworksConfig};
@@ -51,6 +53,8 @@ pub struct AgentConfig {
     pub node_info: NodeInfo,
     /// Directory for task and network state.
     pub state_dir: PathBuf,
+    /// Directory that a reboot empties.
+    pub run_dir: PathBuf,
     /// Current manager addresses.
     pub managers: watch::Receiver<Vec<String>>,
     /// The node's sandboxes, which are shared with standalone containers.
@@ -126,6 +130,8 @@ impl Agent {
 
         let task_dir = config.state_dir.join("tasks");
         let (store, task_ids) = open_task_store(&task_dir)?;
+        let machine = LocalMachine::open(&config.state_dir, &config.run_dir);
+        let machine = Arc::new(machine.map_err(state_error(&config.run_dir))?);
 
         let fetcher = Fetcher::new(
             config.engine.images().clone(),
@@ -199,12 +205,15 @@ impl Agent {
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
+        let stamps = machine.clone().advance_stamp(session.clone(), assignments.clone());
+        actors.spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));
         actors.spawn_http_proxy(&doctor, &cancel);
         let usage = actors.spawn_monitors(&config, &session, &cancel);
 
         let session_config = SessionConfig {
             credentials: config.credentials,
             managers: config.managers,
+            machine,
             executor,
             status_queue: status_queue.clone(),
             networks,
@@ -218,6 +227,9 @@ impl Agent {
             lease_expiry,
             shutting_down: host_shutdown.announced.clone(),
         };
+        if let Some(reason) = session_config.machine.stored_rejection() {
+            session_config.publish_rejection(reason);
+        }
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
 

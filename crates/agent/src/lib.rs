@@ -12,6 +12,7 @@
 //! - [`doctor`]: the problems of the node.
 //! - [`disk_pressure`]: the monitor of free disk space.
 //! - [`host_shutdown`]: stopping the tasks when the host shuts down.
+//! - [`machine`]: the evidence that this machine is not a copy of another.
 //! - [`usage`]: resource usage of the node and its tasks.
 //! - `logs`, `peer_service`: requests from managers and other nodes.
 #![forbid(unsafe_code)]
@@ -28,6 +29,7 @@ pub mod http_proxy;
 pub mod images;
 mod local_state;
 mod logs;
+pub mod machine;
 pub mod networks;
 mod peer_service;
 pub mod session;

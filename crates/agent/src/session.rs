@@ -34,6 +34,7 @@ use crate::assignment::Assignments;
 use crate::doctor::Doctor;
 use crate::host_shutdown;
 use crate::http_proxy::HttpProxy;
+use crate::machine::LocalMachine;
 use crate::networks::Networks;
 use crate::networks::drain::report_applied_version;
 use crate::session_state::{Connection, SessionState};
@@ -63,6 +64,7 @@ pub struct SessionConfig {
     pub credentials: Credentials,
     /// Addresses of the known managers.
     pub managers: watch::Receiver<Vec<String>>,
+    pub machine: Arc<LocalMachine>,
     pub executor: Arc<dyn Executor>,
     pub status_queue: StatusQueue,
     pub networks: Networks,
@@ -83,6 +85,16 @@ pub struct SessionConfig {
 }
 
 impl SessionConfig {
+    /// Publishes that this machine is not a member, and clears the assignments.
+    pub(crate) fn publish_rejection(&self, reason: String) {
+        self.state.send_modify(|state| {
+            state.removal_reason = Some(reason);
+            state.is_clone = self.machine.is_clone();
+        });
+        // The empty set has no session ID, which distinguishes it from one that a manager sent.
+        self.assignments.send_replace(Some(Arc::default()));
+    }
+
     async fn describe(&self) -> NodeDescription {
         let description = self.executor.describe().await;
         NodeDescription {
@@ -125,7 +137,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                 result = run_session(&config, &addr, &mut backoff) => {
                     let Err(status) = result;
                     config.state.send_modify(|state| state.connection = None);
-                    handle_removal(&config, &status);
+                    handle_rejection(&config, &status).await;
                     picker.record_failure(&addr, &status, Instant::now());
                     tracing::info!(manager = %addr, reason = %status.message(), "session closed");
                     if picker.should_skip_backoff(&managers, &status, Instant::now()) {
@@ -153,15 +165,22 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
     }
 }
 
-/// Clears the assignments, which stops all tasks, if `status` says that the node was removed from
-/// the cluster.
-fn handle_removal(config: &SessionConfig, status: &Status) {
-    if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
-        let reason = status.message().to_owned();
-        config.state.send_modify(|state| state.removal_reason = Some(reason));
-        // The empty set has no session ID, which distinguishes it from one that a manager sent.
-        config.assignments.send_replace(Some(Arc::default()));
-    }
+/// Stops all tasks if `status` says that the node was removed from the cluster, or that this
+/// machine is a clone of it.
+async fn handle_rejection(config: &SessionConfig, status: &Status) {
+    let reason = match ErrorReason::from_status(status) {
+        ErrorReason::NodeRemoved => status.message().to_owned(),
+        ErrorReason::NodeCloned => {
+            if !config.machine.is_clone() {
+                tracing::error!(reason = %status.message(), "the managers rejected this machine");
+            }
+            let cause = ErrorReason::cause(status);
+            config.machine.record_rejection(&cause).await;
+            cause
+        }
+        _ => return,
+    };
+    config.publish_rejection(reason);
 }
 
 /// Registers a session and runs it until it fails.
@@ -179,7 +198,11 @@ async fn run_session(
 
     let mut description = config.describe().await;
     description.tls = Some(config.credentials.identity().tls_info());
-    let request = SessionRequest { description: Some(description) };
+    let request = SessionRequest {
+        description: Some(description),
+        machine: Some(config.machine.describe()),
+        is_clone: config.machine.is_clone(),
+    };
     let mut messages = with_timeout(CALL_TIMEOUT, client.session(request)).await?.into_inner();
     let first = with_timeout(CALL_TIMEOUT, next_message(&mut messages)).await?;
 
@@ -193,6 +216,7 @@ async fn run_session(
         connection: Some(connection.clone()),
         message: Some(first),
         removal_reason: None,
+        is_clone: false,
     });
 
     // The session ends when any of its activities fails.
@@ -333,6 +357,7 @@ async fn send_heartbeats(
             tasks: sample.map(|sample| sample.tasks.clone()).unwrap_or_default(),
             http_traffic,
             problems: problems.lock().take(),
+            disk_stamp: config.machine.stamp(),
         };
 
         // Measure the lease from the send time. The managers measure from the receive time, so the

@@ -16,6 +16,8 @@ pub struct SessionState {
     pub message: Option<SessionMessage>,
     /// Reason given by the managers if this node was permanently removed from the cluster.
     pub removal_reason: Option<String>,
+    /// Whether that reason is that another machine is this node.
+    pub is_clone: bool,
 }
 
 /// An open session with a manager.

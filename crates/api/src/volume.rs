@@ -27,6 +27,12 @@ impl Volume {
         }
     }
 
+    /// Returns whether the current copy may lack writes, because its node was reverted to an older
+    /// disk.
+    pub fn is_reverted(&self) -> bool {
+        self.reverted_generation != 0 && self.reverted_generation == self.generation
+    }
+
     /// Returns a generation that has not been used before.
     pub fn allocate_generation(&mut self) -> u64 {
         self.last_generation = self.last_generation.max(self.generation).saturating_add(1);

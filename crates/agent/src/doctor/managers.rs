@@ -34,7 +34,11 @@ impl Check<Doctor> for ManagerSession {
     }
 
     fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
-        if node.session.borrow().connection.is_none() {
+        let rejection = node.session.borrow().removal_reason.clone();
+        if let Some(cause) = rejection {
+            let remedy = "run 'swarmctl leave' and then 'swarmctl join' on this machine";
+            report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
+        } else if node.session.borrow().connection.is_none() {
             let cause = "no manager is reachable from this node";
             let remedy = "check that a majority of the managers are running and that their ports \
                           are reachable";

@@ -122,6 +122,10 @@ fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
     let name = &binding.name;
     let operation = volume.operation.as_ref();
 
+    if binding.generation == volume.generation && volume.is_reverted() {
+        return Some(Wait::Blocked(format!("volume {name} is outdated: the disk was reverted")));
+    }
+
     // The current copy is usable until an operation stops its tasks.
     if binding.generation == volume.generation {
         let finalizing =

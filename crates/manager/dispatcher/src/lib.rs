@@ -19,6 +19,7 @@ mod http_settings;
 mod lease;
 mod liveness;
 pub mod logs;
+mod machine;
 mod pacing;
 mod peer_list;
 mod problems;
@@ -123,6 +124,7 @@ struct Shared {
     /// Canceled when this manager's leadership term is over.
     leadership_lost: CancellationToken,
     sessions: Sessions,
+    machines: machine::Machines,
     /// One permit per running registration. Never closed.
     registrations: Semaphore,
     report_memory: status::ReportMemory,
@@ -169,6 +171,7 @@ impl Dispatcher {
             clock,
             leadership_lost,
             sessions: Sessions::default(),
+            machines: machine::Machines::default(),
             registrations: Semaphore::new(MAX_CONCURRENT_REGISTRATIONS),
             report_memory: status::ReportMemory::default(),
             streams: TaskTracker::new(),
@@ -325,13 +328,16 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         }
 
         let remote = request.remote_addr().map(|addr| addr.ip());
-        let description = request.into_inner().description;
+        let request = request.into_inner();
+        let admitted = machine::admit(shared, &node_id, &request, remote).await?;
+
+        let description = request.description;
         let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
         // Open the session first; otherwise the node could be marked down right after registering
         // as ready.
         let session =
             shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
-        let registered = register::register(shared, &session, description.as_ref()).await;
+        let registered = register::register(shared, &session, description.as_ref(), admitted.as_ref()).await;
         if let Err(error) = registered {
             shared.sessions.close(&session);
             return Err(error.into());
@@ -350,7 +356,9 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let view = self.shared.store.view();
         session.reset_deadline(liveness::heartbeat_timeout(&view));
+        session.count_heartbeat();
         register::ensure_ready(&self.shared, &session).await?;
+        machine::record_stamp(&self.shared, &session, request.get_ref().disk_stamp).await;
 
         let request = request.into_inner();
         let now = self.shared.clock.now();

@@ -85,6 +85,8 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         }
 
         let view = shared.store.view();
+        shared.machines.retain_members(&view);
+
         let mut down: Vec<IdBuf<Node>> = Vec::new();
         for session in shared.sessions.overdue() {
             if shared.sessions.close(&session) {
@@ -171,6 +173,7 @@ pub(super) async fn update_states(
                     continue;
                 }
                 set_state(&mut node, to, message, now);
+                shared.machines.checkpoint(&mut node);
                 tx.update(node)?;
             }
             Ok::<(), StoreError>(())

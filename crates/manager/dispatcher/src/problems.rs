@@ -24,6 +24,8 @@ impl Dispatcher {
         let now = self.shared.clock.now();
         let mut report = Report::default();
         for node in view.all::<Node>() {
+            self.shared.machines.report_clone(node, &mut report);
+
             let session = self.shared.sessions.get(node.id());
             // Take the problems of a recent report. For any other node, find how long it has been
             // silent, which is unknown if it has never reported.

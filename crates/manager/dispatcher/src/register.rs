@@ -13,6 +13,7 @@ use swarm_rpc::{ManagerPeer, SessionMessage};
 
 use super::Shared;
 use super::liveness::{heartbeat_period, set_state};
+use super::machine::{Admitted, mark_volumes_reverted};
 use super::session::Session;
 use super::validate_node;
 use super::validate_node::AddressConflict;
@@ -27,6 +28,7 @@ pub(super) async fn register(
     shared: &Shared,
     session: &Session,
     description: Option<&NodeDescription>,
+    admitted: Option<&Admitted>,
 ) -> Result<(), ApiError> {
     if let Some(description) = description {
         validate_node::check(description)?;
@@ -52,7 +54,7 @@ pub(super) async fn register(
             AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
         let Some(conflict) = conflict else {
-            accept_registration(tx, &node, session, description, now)?;
+            accept_registration(tx, &node, session, description, admitted, now)?;
             return Ok(Registration::Accepted);
         };
 
@@ -70,20 +72,27 @@ pub(super) async fn register(
             set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
             tx.update(other)?;
         }
-        accept_registration(tx, &node, session, description, now)?;
+        accept_registration(tx, &node, session, description, admitted, now)?;
         Ok(Registration::Replaced(conflict.node_id))
     });
 
     match commit.await? {
-        Registration::Accepted => Ok(()),
-        Registration::Rejected(reason) => Err(ApiError::Conflict(reason)),
+        Registration::Accepted => {}
+        Registration::Rejected(reason) => return Err(ApiError::Conflict(reason)),
         Registration::Replaced(other) => {
             if let Some(session) = shared.sessions.get(&other) {
                 shared.sessions.close(&session);
             }
-            Ok(())
         }
     }
+
+    if let Some(admitted) = admitted {
+        shared.machines.set_stamp(&session.node_id, admitted.machine.disk_stamp);
+        if admitted.is_reverted {
+            tracing::warn!(node = %session.node_id, "node was reverted to an older disk");
+        }
+    }
+    Ok(())
 }
 
 /// Outcome of a registration.
@@ -114,9 +123,16 @@ fn accept_registration(
     node: &Node,
     session: &Session,
     description: Option<&NodeDescription>,
+    admitted: Option<&Admitted>,
     now: UnixTime,
 ) -> Result<(), ApiError> {
     let mut updated = node.clone();
+    if let Some(admitted) = admitted {
+        updated.status.get_or_insert_default().machine = Some(admitted.machine.clone());
+        if admitted.is_reverted {
+            mark_volumes_reverted(tx, node.id())?;
+        }
+    }
     if let Some(description) = description {
         updated.description = Some(sanitize_description(description, node));
     }

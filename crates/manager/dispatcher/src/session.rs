@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -54,6 +54,13 @@ pub(super) struct Session {
     /// Whether the node has closed its stream, in which case its host may have rejoined as another
     /// node.
     disconnected: AtomicBool,
+    /// Number of heartbeats received.
+    heartbeats: AtomicU64,
+    /// Boot ID of the last machine that asked to replace this session, and the value of
+    /// `heartbeats` at its first request.
+    contender: Mutex<Option<(String, u64)>>,
+    /// Time at which the node's disk stamp was last stored.
+    pub(crate) checkpoint_at: Mutex<Option<Instant>>,
     /// Cancels the node's current assignments stream.
     assignments_stream: Mutex<CancellationToken>,
 }
@@ -82,6 +89,31 @@ impl Session {
         self.disconnected.store(true, Ordering::Relaxed);
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + grace);
+    }
+
+    /// Returns whether the node has not closed its stream.
+    pub(super) fn is_connected(&self) -> bool {
+        !self.disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_heartbeat(&self) {
+        self.heartbeats.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether the session's agent has been running since the machine `boot_id` was first
+    /// passed to this method. An agent that reconnects can have one heartbeat still in transit, so
+    /// the proof takes two.
+    pub(super) fn runs_concurrently_with(&self, boot_id: &str) -> bool {
+        let heartbeats = self.heartbeats.load(Ordering::Relaxed);
+        let mut contender = self.contender.lock();
+        if let Some((id, initial)) = &*contender
+            && id == boot_id
+        {
+            return heartbeats >= initial + 2;
+        }
+
+        *contender = Some((boot_id.to_owned(), heartbeats));
+        false
     }
 
     /// Returns the node's source address, or `None` if it has disconnected.
@@ -251,6 +283,9 @@ impl Sessions {
             last_write: Mutex::default(),
             wake_limiter: Mutex::default(),
             disconnected: AtomicBool::new(false),
+            heartbeats: AtomicU64::new(0),
+            contender: Mutex::default(),
+            checkpoint_at: Mutex::default(),
             assignments_stream: Mutex::default(),
         });
 

@@ -97,6 +97,11 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let host = owner_hostname(view, volume);
     match view.owner_of(volume) {
         None => Some(format!("volume {name} is on node {host}, which was removed: {options}")),
+        Some(_) if volume.is_reverted() => Some(format!(
+            "volume {name} is outdated, because node {host} was reverted to an older disk: run \
+             'swarmctl volume accept {name}' to continue with that data, or 'swarmctl volume \
+             restore {name}'"
+        )),
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             Some(format!("volume {name} is missing from node {host}: {options}"))
         }

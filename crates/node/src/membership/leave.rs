@@ -50,8 +50,11 @@ impl Membership {
             return Err(Status::failed_precondition("this node is not part of a swarm"));
         };
 
+        // A clone has the ID of another machine, which must remain a voter.
+        let is_clone = member.session().borrow().is_clone;
+
         let mut warning = String::new();
-        if let Some((manager, impact)) = manager_after_role_change(member).await {
+        if !is_clone && let Some((manager, impact)) = manager_after_role_change(member).await {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));

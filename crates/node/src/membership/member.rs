@@ -165,6 +165,7 @@ impl Member {
             net: net.clone(),
             node_info,
             state_dir: host.state_dir.agent_dir(),
+            run_dir: host.args.run_dir.clone(),
             managers: managers.watch_addresses(),
             sandboxes: host.network.sandboxes.clone(),
             disk_pressure: host.disk_pressure.clone(),

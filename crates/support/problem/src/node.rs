@@ -24,6 +24,11 @@ const MAX_NAME_LEN: usize = 200;
 pub const NODE_DOWN: Kind =
     Kind::new("node-down", Severity::Error, "The managers receive no heartbeats from a node.")
         .notifies(EventType::NodeDown);
+pub const NODE_CLONED: Kind = Kind::new(
+    "node-cloned",
+    Severity::Error,
+    "A second machine uses the identity of a node, and is rejected.",
+);
 pub const NODE_NOT_REPORTING: Kind = Kind::new(
     "node-not-reporting",
     Severity::Unknown,

@@ -113,7 +113,7 @@ impl Writer<'_> {
             Ok(CopyState::Missing) if is_current && volume.condition() != VolumeCondition::New => {
                 volume.set_condition(VolumeCondition::Missing);
             }
-            Ok(CopyState::Present) if is_current => {
+            Ok(CopyState::Present) if is_current && !volume.is_reverted() => {
                 self.mark_present(&mut volume, report.size_bytes)
             }
             _ => {}

@@ -1,0 +1,176 @@
+//! The evidence by which the managers distinguish this machine from a copy of its disk: the boot ID
+//! and the disk stamp of [`Machine`].
+//!
+//! The stamp increases after the managers have accepted the daemon, and then continuously while
+//! tasks use managed volumes. A missing or damaged stamp is unknown, which never counts as older.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use swarm_api::Machine;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use crate::assignment::Assignments;
+use crate::session_state::SessionState;
+
+const BOOT_ID_FILE: &str = "boot-id";
+const STAMP_FILE: &str = "disk-stamp";
+/// File that exists once the managers have rejected this machine. It contains their reason.
+const CLONE_FILE: &str = "clone";
+
+/// Interval between stamps while managed volumes are in use. A revert by less than this, plus one
+/// heartbeat period, is not detected.
+const STAMP_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The machine's identity.
+#[derive(Debug)]
+pub struct LocalMachine {
+    state_dir: PathBuf,
+    boot_id: String,
+    /// The last stamp that is known to be durable.
+    stamp: AtomicU64,
+    is_clone: AtomicBool,
+}
+
+impl LocalMachine {
+    /// Loads the identity. Fails if the boot ID cannot be created. Performs blocking I/O.
+    pub(crate) fn open(state_dir: &Path, run_dir: &Path) -> io::Result<Self> {
+        let stamp = fs::read(state_dir.join(STAMP_FILE)).ok().and_then(|bytes| decode(&bytes));
+        Ok(Self {
+            state_dir: state_dir.to_owned(),
+            boot_id: load_boot_id(&run_dir.join(BOOT_ID_FILE))?,
+            stamp: AtomicU64::new(stamp.unwrap_or(0)),
+            is_clone: AtomicBool::new(state_dir.join(CLONE_FILE).exists()),
+        })
+    }
+
+    pub(crate) fn describe(&self) -> Machine {
+        Machine { boot_id: self.boot_id.clone(), disk_stamp: self.stamp() }
+    }
+
+    pub(crate) fn stamp(&self) -> u64 {
+        self.stamp.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether the managers have ever rejected this machine as a clone.
+    pub(crate) fn is_clone(&self) -> bool {
+        self.is_clone.load(Ordering::SeqCst)
+    }
+
+    /// Returns the reason for a rejection that an earlier daemon received. Performs blocking I/O.
+    pub(crate) fn stored_rejection(&self) -> Option<String> {
+        fs::read_to_string(self.state_dir.join(CLONE_FILE)).ok()
+    }
+
+    /// Remembers the rejection until the node leaves its cluster. Otherwise the clone could take
+    /// over while the original reboots.
+    pub(crate) async fn record_rejection(&self, reason: &str) {
+        if self.is_clone.swap(true, Ordering::SeqCst) {
+            return;
+        }
+
+        if let Err(error) = self.write(CLONE_FILE, reason.as_bytes().to_vec()).await {
+            tracing::warn!(%error, "failed to record that this machine is a clone");
+        }
+    }
+
+    /// Increases the stamp whenever that is due. Returns when the session has ended permanently.
+    pub(crate) async fn advance_stamp(
+        self: Arc<Self>,
+        mut session: watch::Receiver<SessionState>,
+        mut assignments: watch::Receiver<Option<Arc<Assignments>>>,
+    ) {
+        // A rejected clone must not catch up with the original, so each step needs a session.
+        while session.wait_for(|state| state.connection.is_some()).await.is_ok() {
+            if let Err(error) = self.write_next_stamp().await {
+                tracing::debug!(%error, "failed to write the disk stamp");
+            }
+
+            tokio::time::sleep(STAMP_INTERVAL).await;
+            let in_use = |set: &Option<Arc<Assignments>>| set.as_deref().is_some_and(uses_volumes);
+            if assignments.wait_for(in_use).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn write_next_stamp(&self) -> io::Result<()> {
+        // After a revert, a plain counter would repeat the values of later snapshots.
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let next = self.stamp().saturating_add(1).max(now);
+
+        self.write(STAMP_FILE, encode(next)).await?;
+        self.stamp.store(next, Ordering::SeqCst);
+        Ok(())
+    }
+
+    async fn write(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
+        let path = self.state_dir.join(name);
+        spawn_blocking(move || swarm_disk::write_atomic(&path, 0o600, &content).map(drop)).await?
+    }
+}
+
+fn uses_volumes(assignments: &Assignments) -> bool {
+    assignments.tasks.values().any(|task| task.should_run() && !task.volumes.is_empty())
+}
+
+/// Reads the boot ID, or creates it after a boot. The kernel's ID is not used, because containers
+/// that act as hosts share it.
+fn load_boot_id(path: &Path) -> io::Result<String> {
+    if let Ok(id) = fs::read_to_string(path)
+        && id.len() == swarm_api::id::ID_LEN
+    {
+        return Ok(id);
+    }
+
+    let id = swarm_api::id::random_id();
+    swarm_disk::write_atomic_nosync(path, 0o600, id.as_bytes())?;
+    Ok(id)
+}
+
+/// Appends a checksum, so that damage is not mistaken for an older stamp.
+fn encode(stamp: u64) -> Vec<u8> {
+    let mut bytes = stamp.to_le_bytes().to_vec();
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<u64> {
+    let stamp = u64::from_le_bytes(*bytes.first_chunk()?);
+    (encode(stamp) == bytes).then_some(stamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_boot_id_is_lost_in_a_reboot() {
+        let [state, run, empty_run] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let first = LocalMachine::open(state.path(), run.path()).unwrap();
+        first.write_next_stamp().await.unwrap();
+        first.record_rejection("a clone").await;
+
+        let restarted = LocalMachine::open(state.path(), run.path()).unwrap();
+        assert_eq!(restarted.describe(), first.describe());
+
+        let rebooted = LocalMachine::open(state.path(), empty_run.path()).unwrap();
+        assert_ne!(rebooted.boot_id, first.boot_id);
+        assert_eq!(rebooted.stamp(), first.stamp());
+        assert!(rebooted.is_clone());
+    }
+
+    #[test]
+    fn damaged_stamp_is_unknown() {
+        let mut bytes = encode(7);
+        assert_eq!(decode(&bytes), Some(7));
+        assert_eq!(decode(&bytes[..9]), None);
+        bytes[0] = 6;
+        assert_eq!(decode(&bytes), None);
+    }
+}
