@@ -2,6 +2,7 @@
 //! volumes.
 
 mod abandon;
+mod accept;
 mod backup;
 mod backups;
 mod cancel;
@@ -44,6 +45,8 @@ impl TargetFlag {
 pub enum VolumeCommand {
     /// Give up the data of a volume, so that its tasks start with an empty one
     Abandon(abandon::AbandonFlags),
+    /// Continue with the older data of a volume whose node was reverted to a snapshot
+    Accept(accept::AcceptFlags),
     /// Back up a volume
     Backup(backup::BackupFlags),
     /// List the backups of a volume
@@ -75,6 +78,7 @@ impl VolumeCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Abandon(flags) => flags.run(client).await,
+            Self::Accept(flags) => flags.run(client).await,
             Self::Backup(flags) => flags.run(client).await,
             Self::Backups(flags) => flags.run(client).await,
             Self::Cancel(flags) => flags.run(client).await,

@@ -2,6 +2,7 @@
 //! their results. See `docs/design/volumes.md`.
 
 pub mod abandon;
+pub mod accept;
 pub mod health;
 pub mod list;
 pub mod lookup;

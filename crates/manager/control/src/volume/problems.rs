@@ -64,7 +64,13 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
     let is_node_down = view.owner_of(volume).is_some_and(Node::is_down);
     let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
-    let alternative = if can_return { "bring its node back, or " } else { "" };
+    let alternative = if volume.is_reverted() {
+        format!("run 'swarmctl volume accept {}', or ", volume.name())
+    } else if can_return {
+        "bring its node back, or ".to_owned()
+    } else {
+        String::new()
+    };
     let remedy = format!("{alternative}run 'swarmctl volume restore {}'", volume.name());
     report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
 }
