@@ -60,6 +60,12 @@ impl Node {
         self.state() == NodeState::NodeDown
     }
 
+    /// Returns whether the node is down, but keeps its tasks for now. Draining it ends the pause.
+    pub fn is_eviction_paused(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.eviction_paused)
+            && self.availability() != NodeAvailability::Drain
+    }
+
     /// Returns whether the node is registered and sending heartbeats.
     pub fn is_ready(&self) -> bool {
         self.state() == NodeState::NodeReady

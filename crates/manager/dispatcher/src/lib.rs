@@ -13,6 +13,7 @@ mod certificates;
 mod challenges;
 mod drain;
 mod endpoint;
+mod eviction;
 mod feed;
 mod http;
 mod http_settings;

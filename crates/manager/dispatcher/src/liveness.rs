@@ -14,6 +14,7 @@ use swarm_api::{Node, NodeState};
 use swarm_raft_store::{StoreError, View};
 use tokio::time::Instant;
 
+use super::eviction::{Pauses, is_mass_failure};
 use super::{DispatchError, Shared};
 
 /// Default heartbeat period.
@@ -60,6 +61,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
     let mut missing_since: HashMap<IdBuf<Node>, Instant> = HashMap::new();
     // No node has a session when a term starts.
     let mut has_missing_nodes = true;
+    let mut pauses = Pauses::default();
     loop {
         let period = heartbeat_period(&shared.store.view());
         let now = Instant::now();
@@ -97,10 +99,20 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {
-            let has_no_session = |id: &Id<Node>| !shared.sessions.contains(id);
-            update_states(shared, &down, NodeState::NodeDown, "heartbeat failure", has_no_session)
-                .await?;
+            // Nodes that fail together reach their deadlines up to a period apart.
+            let mut silent: HashSet<IdBuf<Node>> = down.iter().cloned().collect();
+            silent.extend(shared.sessions.due_within(period * 2));
+            silent.extend(missing_since.keys().cloned());
+            let pauses_eviction = is_mass_failure(&view, &silent, shared.clock.now());
+
+            let change = StateChange {
+                to: NodeState::NodeDown,
+                message: "heartbeat failure",
+                pauses_eviction,
+            };
+            update_states(shared, &down, change, |id| !shared.sessions.contains(id)).await?;
         }
+        pauses.end_expired(shared).await?;
     }
 }
 
@@ -150,8 +162,17 @@ pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: Unix
     if is_transition {
         status.set_state(to);
         status.since = Some(now.into());
+        status.eviction_paused = false;
     }
     message.clone_into(&mut status.message);
+}
+
+/// A new state for nodes.
+#[derive(Clone, Copy)]
+pub(super) struct StateChange {
+    pub(super) to: NodeState,
+    pub(super) message: &'static str,
+    pub(super) pauses_eviction: bool,
 }
 
 /// Writes the new state for each node that still satisfies `still_applies`. Transient errors are
@@ -159,10 +180,10 @@ pub(super) fn set_state(node: &mut Node, to: NodeState, message: &str, now: Unix
 pub(super) async fn update_states(
     shared: &Shared,
     nodes: &[IdBuf<Node>],
-    to: NodeState,
-    message: &str,
+    change: StateChange,
     still_applies: impl Fn(&Id<Node>) -> bool + Sync,
 ) -> Result<(), DispatchError> {
+    let StateChange { to, message, pauses_eviction } = change;
     let now = shared.clock.now();
     let result = shared
         .store
@@ -173,6 +194,7 @@ pub(super) async fn update_states(
                     continue;
                 }
                 set_state(&mut node, to, message, now);
+                node.status.get_or_insert_default().eviction_paused = pauses_eviction;
                 shared.machines.checkpoint(&mut node);
                 tx.update(node)?;
             }
@@ -183,6 +205,9 @@ pub(super) async fn update_states(
     match result {
         Ok(()) => {
             tracing::info!(?nodes, state = to.as_str_name(), message, "node state changed");
+            if pauses_eviction {
+                tracing::warn!(?nodes, "most nodes failed together; pausing eviction");
+            }
             Ok(())
         }
         Err(error) if error.is_leadership_lost() => Err(DispatchError::Store(error)),

@@ -340,6 +340,14 @@ impl Sessions {
         self.by_node.lock().values().map(|session| *session.deadline.lock()).min()
     }
 
+    /// Returns the IDs of the nodes that miss their deadline within `time` unless they send a
+    /// heartbeat.
+    pub(super) fn due_within(&self, time: Duration) -> Vec<IdBuf<Node>> {
+        let then = Instant::now() + time;
+        let due = self.all().into_iter().filter(|session| session.is_overdue(then));
+        due.map(|session| session.node_id.clone()).collect()
+    }
+
     /// Returns the sessions that have missed their deadline.
     pub(super) fn overdue(&self) -> Vec<Arc<Session>> {
         let now = Instant::now();

@@ -18,7 +18,7 @@ use super::assignment_set::AssignmentSet;
 use super::assignments::{AssignmentKey, Scope, assignments_in_scope};
 use super::endpoint::EndpointCache;
 use super::http::HttpCache;
-use super::liveness::{RESTART_GRACE, heartbeat_period, update_states};
+use super::liveness::{RESTART_GRACE, StateChange, heartbeat_period, update_states};
 use super::register::session_message;
 use super::session::Session;
 use super::{AssignmentCache, SESSION_INVALID, Shared};
@@ -108,9 +108,12 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
 
     let node_ids = [session.node_id.clone()];
     let is_current = |node_id: &Id<Node>| shared.sessions.find(node_id, &session.id).is_some();
-    let state = NodeState::NodeDisconnected;
-    let reason = "session closed by the node";
-    if let Err(error) = update_states(shared, &node_ids, state, reason, is_current).await {
+    let change = StateChange {
+        to: NodeState::NodeDisconnected,
+        message: "session closed by the node",
+        pauses_eviction: false,
+    };
+    if let Err(error) = update_states(shared, &node_ids, change, is_current).await {
         tracing::debug!(%error, "failed to mark node as disconnected");
     }
 }

@@ -15,6 +15,7 @@ use crate::testing::*;
 
 mod assignment_set;
 mod draining;
+mod eviction;
 mod machines;
 mod pacing;
 mod panics;

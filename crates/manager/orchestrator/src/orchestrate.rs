@@ -14,6 +14,7 @@ mod reference;
 mod replicated;
 mod restart;
 pub(crate) mod settled;
+pub(crate) mod unreachable;
 mod update;
 
 use swarm_api::id::{Id, IdBuf};

@@ -35,6 +35,7 @@ mod singletons;
 mod sleeping;
 mod static_addresses;
 mod trust;
+mod unreachable;
 mod update_availability;
 mod updates;
 mod volumes;

@@ -8,6 +8,7 @@ use swarm_api::{Service, Task, TaskState};
 use super::clock_skew;
 use super::drain;
 use super::drain::DrainBudget;
+use super::unreachable::{is_eviction_paused, is_held};
 use super::update;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -83,8 +84,12 @@ fn restart_slot(
         return wakeup.request_at(time);
     }
 
-    for task in &terminated {
+    let held = terminated.iter().copied().find(|task| is_held(pass, service, task, tasks));
+    for task in terminated.iter().filter(|task| held.is_none_or(|held| held.id != task.id)) {
         pass.raise_desired_state(task.id(), TaskState::Shutdown);
+    }
+    if held.is_some_and(|task| is_eviction_paused(pass, task)) {
+        return;
     }
 
     // A slot that still has a live task needs no restart, but that task may have to move.
@@ -189,6 +194,13 @@ pub(crate) fn start_prepared_tasks(
                 tasks[..index].iter().any(|earlier| is_live_and_reachable(pass, earlier));
             let is_assigned = task.state() >= TaskState::Assigned;
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
+                continue;
+            }
+
+            // A task on a lost node may still be running, and is shut down first. If that node is
+            // to return instead, this task must never have been started.
+            let follows_lost_task = tasks[..index].iter().any(|t| is_live(t) && is_node_lost(pass, t));
+            if follows_lost_task && !service.is_global() {
                 continue;
             }
 

@@ -235,6 +235,7 @@ fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
         || description_changed
         || node.role != old.role
         || state_and_address(node) != state_and_address(old)
+        || node.is_eviction_paused() != old.is_eviction_paused()
         || node.full_disk().is_some() != old.full_disk().is_some()
 }
 
