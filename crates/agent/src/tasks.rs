@@ -5,6 +5,7 @@ pub mod container;
 pub mod controller;
 pub(crate) mod lease;
 pub mod limit;
+pub mod reboot;
 pub mod shutdown_gate;
 pub mod status_queue;
 pub mod step;

@@ -14,6 +14,7 @@ mod hook;
 mod images;
 mod joined;
 mod resources;
+mod restart;
 mod spec;
 mod start;
 mod static_address;
@@ -53,6 +54,7 @@ use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, Sand
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
+use crate::tasks::reboot;
 use crate::volumes::Volumes;
 
 pub use self::docker_sockets::DockerSockets;
@@ -186,6 +188,26 @@ impl Controller for ContainerController {
                 self.ensure_sandbox(SandboxSetup::Resume).await?;
             }
             Ok(())
+        })
+    }
+
+    fn was_lost_in_reboot(&self) -> bool {
+        let phase = self.find_container().map(|container| container.phase);
+        matches!(phase, Some(Phase::Exited(exit)) if exit.node_restarted)
+    }
+
+    fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
+        let mut assignments = self.node.assignments.clone();
+        Box::pin(async move {
+            let received = assignments.wait_for(Option::is_some);
+            tokio::time::timeout(reboot::MANAGER_TIMEOUT, received).await.is_ok()
+        })
+    }
+
+    fn restart(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        Box::pin(async move {
+            self.restart_container().await?;
+            self.start().await
         })
     }
 

@@ -61,6 +61,18 @@ pub trait Controller: Send + Sync + 'static {
     /// Takes over a container created by a previous daemon and restores the state that was lost
     /// when that daemon exited.
     fn resume(&self) -> BoxFuture<'_, Result<(), StepError>>;
+    /// Returns whether the container ended because the node restarted.
+    fn was_lost_in_reboot(&self) -> bool {
+        false
+    }
+    /// Waits for assignments, and returns whether they arrived in time.
+    fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move { true })
+    }
+    /// Starts the container again after a reboot, and waits until it is ready.
+    fn restart(&self) -> BoxFuture<'_, Result<(), StepError>> {
+        self.start()
+    }
     /// Attaches the running container to exactly these networks, detaching it from any other.
     fn set_networks<'a>(
         &'a self,

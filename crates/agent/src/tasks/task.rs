@@ -9,6 +9,9 @@
 //! - a command that stops or removes the task, or changes its networks;
 //! - a shutdown of the host, for which the task stops as soon as the [`ShutdownGate`] releases it;
 //! - a stop of the daemon, which leaves the container running for the next daemon to resume.
+//!
+//! The one exception to restarts by the managers is a reboot while none is reachable; see
+//! [`reboot`].
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -20,6 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
+use crate::tasks::reboot;
 use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::step::{Step, failure_state, is_transient, next_step};
@@ -35,6 +39,8 @@ const TRANSIENT_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Status message of a running task.
 const STARTED_MESSAGE: &str = "started";
+/// Status message of a task that its node started again without the managers.
+const RESTARTED_MESSAGE: &str = "restarted after a reboot of the node";
 /// Status message of a task that is stopped by a host shutdown.
 const HOST_SHUTDOWN_MESSAGE: &str = "stopped by a shutdown of the node";
 /// Maximum time for the managers to record that a task is stopping.
@@ -203,6 +209,13 @@ impl TaskActor {
             self.report();
         }
 
+        if reboot::was_interrupted(&self.task) && self.controller.was_lost_in_reboot() {
+            // Boxed, because every task keeps the future of `run` in memory.
+            if Box::pin(self.restart_after_reboot()).await {
+                return;
+            }
+        }
+
         let result = match self.status.state() {
             TaskState::Ready | TaskState::Starting | TaskState::Running => {
                 self.controller.resume().await
@@ -217,6 +230,44 @@ impl TaskActor {
                 "failed to resume task after restart"
             );
         }
+    }
+
+    /// Starts the container again unless the managers respond or must decide. Returns whether that
+    /// was attempted.
+    async fn restart_after_reboot(&mut self) -> bool {
+        if let Some(reason) = reboot::obstacle(&self.task) {
+            tracing::info!(task = %self.task.slot_name(), reason, "task waits for the managers");
+            return false;
+        }
+
+        let controller = self.controller.clone();
+        if self.unless_interrupted(controller.wait_for_managers()).await != Some(false) {
+            return false;
+        }
+
+        // If the managers have learned of the shutdown after all, they ignore this state and stop
+        // the task.
+        tracing::warn!(task = %self.task.slot_name(), "no manager is reachable; restarting task");
+        self.status.set_state(TaskState::Running);
+        self.status.set_termination_reason(TerminationReason::Unspecified);
+        self.status.err.clear();
+
+        match self.unless_interrupted(controller.restart()).await {
+            Some(Ok(())) => {
+                RESTARTED_MESSAGE.clone_into(&mut self.status.message);
+                self.status.timestamp = Some(timestamp(SystemTime::now()));
+                self.refresh_container_status().await;
+                self.report();
+            }
+            Some(Err(error)) => {
+                self.stop_container().await;
+                self.status.set_termination_reason(TerminationReason::NodeRestarted);
+                self.fail(error.to_string()).await;
+            }
+            // The container may be running, so the next daemon must not take the task for ended.
+            None => self.report(),
+        }
+        true
     }
 
     /// Returns whether the task or the daemon is stopping.
@@ -478,6 +529,10 @@ impl TaskActor {
     /// no restart attempt.
     async fn fail(&mut self, error: String) {
         if self.gate.has_begun() {
+            // The gate releases a running task only if the managers know of the shutdown.
+            if self.status.state() == TaskState::Running && !self.gate.is_released(self.task.id()) {
+                self.status.set_termination_reason(TerminationReason::NodeRestarted);
+            }
             return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
         }
 

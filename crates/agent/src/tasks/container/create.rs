@@ -89,7 +89,7 @@ impl ContainerController {
 
     /// Selects the user namespace. Fails if the task requires a private one and its spec rules that
     /// out.
-    async fn select_userns(&self, spec: &ContainerSpec) -> Result<Selection, CreateError> {
+    pub(super) async fn select_userns(&self, spec: &ContainerSpec) -> Result<Selection, CreateError> {
         let mut user = spec.user.clone();
         if user.is_none() {
             // A missing image is reported when the container is created.
@@ -201,7 +201,7 @@ impl ContainerController {
 
     /// Creates the sandbox if one is needed. Returns the container's network mode and the ID
     /// mappings of its user namespace, if it has one.
-    async fn prepare_network(
+    pub(super) async fn prepare_network(
         &self,
         userns: UsernsChoice,
     ) -> Result<(NetworkMode, Option<IdMap>), CreateError> {
