@@ -17,6 +17,7 @@ mod files;
 mod offline_copy;
 mod pipe;
 mod process;
+mod reaper;
 mod seccomp;
 mod serve;
 mod setup;

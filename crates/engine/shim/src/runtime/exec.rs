@@ -5,6 +5,8 @@
 //! the helper forks again and reports the PID of its child on a pipe. That child, the *exec
 //! process*, executes the command. When the helper exits, the exec process is reparented to the
 //! shim, which can then wait for its exit status.
+//!
+//! For a command, the exec process usually forks once more and stays as its [`reaper`].
 
 use std::fs::File;
 use std::io::Read;
@@ -15,7 +17,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sched::CloneFlags;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::{ForkResult, Gid, Pid, Uid, fchown};
 
@@ -29,7 +31,7 @@ use super::status::{exit, exit_with_failure};
 use super::stdio::{ChildStdio, ParentStdio, pipes, receive_terminal};
 use super::user::{self, CurrentRoot};
 use super::user_namespace::check_user;
-use super::{failure, files, read_plan, seccomp, stdio, terminal};
+use super::{failure, files, read_plan, reaper, seccomp, stdio, terminal};
 use crate::apparmor;
 use crate::error::{Context, OperationError};
 use crate::plan::{Plan, SeccompFilter};
@@ -42,6 +44,8 @@ pub struct SpawnedExec {
     /// Status pipe. Closed on a successful exec; otherwise contains the failure.
     pub status_pipe: OwnedFd,
     pub streams: ParentStdio,
+    /// Whether `pid` is the [`reaper`] of the command.
+    pub is_reaper: bool,
 }
 
 /// Descriptor of the status pipe in the child process.
@@ -92,6 +96,8 @@ pub fn spawn(
     kind: ExecKind<'_>,
     options: Option<StreamOptions>,
 ) -> Result<SpawnedExec, Failure> {
+    let is_reaper = matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
+
     let terminal_size = options.and_then(|options| options.terminal);
     if terminal_size.is_some() {
         let (child_stdio, socket) = stdio::terminal_socket()?;
@@ -100,14 +106,14 @@ pub fn spawn(
             let _ = kill(pid, Signal::SIGKILL);
             return Err(failure("failed to receive the exec terminal"));
         };
-        return Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio });
+        return Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio, is_reaper });
     }
 
     let with_input = options.is_some_and(|options| options.stdin);
     let separate_stderr = options.is_some();
     let (child_stdio, parent_stdio) = pipes(with_input, separate_stderr)?;
     let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
-    Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio })
+    Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio, is_reaper })
 }
 
 /// Starts the command and returns its PID and status pipe.
@@ -201,9 +207,14 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     }
 }
 
-/// Returns whether `pid` is a child of the shim. A container process with ptrace permission could
+/// Returns whether commands run under a reaper. A custom seccomp profile may deny its system calls.
+fn uses_reaper(plan: &Plan) -> bool {
+    !matches!(plan.seccomp, SeccompFilter::Custom(_))
+}
+
+/// Returns whether `pid` is a child of this process. A container process with ptrace permission could
 /// obtain the pipe and write a host PID, which the shim would later kill.
-fn is_child(pid: Pid) -> bool {
+pub(super) fn is_child(pid: Pid) -> bool {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     pid.as_raw() > 0 && waitid(Id::Pid(pid), flags).is_ok()
 }
@@ -311,7 +322,13 @@ fn exec_command(
         None
     };
 
-    fork_into_container();
+    if uses_reaper(plan) {
+        reaper::block_signals();
+        fork_into_container();
+        fork_under_reaper();
+    } else {
+        fork_into_container();
+    }
     if has_terminal {
         let _ = terminal::set_controlling();
     }
@@ -337,18 +354,33 @@ fn or_exit<T>(result: Result<T, Failure>) -> T {
 fn fork_into_container() {
     let _ = nix::unistd::close(NOTIFIER_FD);
 
+    if let ForkResult::Parent { child } = fork_or_exit() {
+        let pid = child.as_raw().to_le_bytes();
+        // SAFETY: the buffer is valid for its length, and the descriptor is open.
+        unsafe { libc::write(PID_FD, pid.as_ptr().cast(), pid.len()) };
+        exit(0)
+    }
+
+    let _ = nix::unistd::close(PID_FD);
+    let _ = nix::unistd::setsid();
+}
+
+/// Turns this process into the reaper of a new child. Returns only in the child.
+fn fork_under_reaper() {
+    let _ = nix::sys::prctl::set_child_subreaper(true);
+    if let ForkResult::Parent { child } = fork_or_exit() {
+        reaper::run(child)
+    }
+
+    let _ = nix::unistd::setsid();
+    let _ = SigSet::empty().thread_set_mask();
+}
+
+/// Forks, or reports the failure on [`STATUS_FD`] and exits.
+fn fork_or_exit() -> ForkResult {
     // SAFETY: this process is single-threaded.
     match unsafe { nix::unistd::fork() } {
-        Ok(ForkResult::Parent { child }) => {
-            let pid = child.as_raw().to_le_bytes();
-            // SAFETY: the buffer is valid for its length, and the descriptor is open.
-            unsafe { libc::write(PID_FD, pid.as_ptr().cast(), pid.len()) };
-            exit(0)
-        }
-        Ok(ForkResult::Child) => {
-            let _ = nix::unistd::close(PID_FD);
-            let _ = nix::unistd::setsid();
-        }
+        Ok(result) => result,
         Err(Errno::EAGAIN) => {
             let message = "container has reached its process limit";
             exit_with_failure(STATUS_FD, &failure(message))

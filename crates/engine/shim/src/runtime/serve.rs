@@ -22,6 +22,7 @@ use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
 use super::pipe::{read_some, set_nonblocking};
+use super::reaper::SIGNAL_EXIT_OFFSET;
 use super::streams::Streams;
 use super::terminal::resize;
 use crate::error::{Context, OperationError};
@@ -41,8 +42,6 @@ use command::{OutputReader, RunningExec};
 use hook::HookRun;
 pub use seccomp_notifier::SeccompNotifier;
 
-/// Added to the signal number to form the exit code of a killed process, as in a shell.
-const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Index of stdout in a pair of outputs. Stderr has index 1.
 const STDOUT_INDEX: usize = 0;
 

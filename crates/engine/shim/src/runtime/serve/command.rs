@@ -11,9 +11,9 @@ use super::client::ClientState;
 use super::{STDOUT_INDEX, Server, hook, max_drain_reads};
 use crate::exit::ExitStatus;
 use crate::runtime::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
-use crate::runtime::failure;
 use crate::runtime::pipe::{read_some, set_nonblocking};
 use crate::runtime::stdio::ParentStdio;
+use crate::runtime::{failure, reaper};
 use crate::wire::{Command, Failure, FrameKind, HookFailure, StreamOptions};
 
 /// Maximum size of a failure report in bytes. Matches the default pipe capacity.
@@ -38,17 +38,18 @@ pub struct RunningExec {
     pub streams: ParentStdio,
     pub reader: OutputReader,
     has_terminal: bool,
+    is_reaper: bool,
 }
 
 impl RunningExec {
     fn new(running: SpawnedExec, reader: OutputReader, has_terminal: bool) -> Option<Self> {
-        let SpawnedExec { pid, status_pipe, streams } = running;
+        let SpawnedExec { pid, status_pipe, streams, is_reaper } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
         // A container process may have obtained the write end and could keep it open indefinitely.
         set_nonblocking(&status_pipe).ok()?;
-        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader, has_terminal })
+        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader, has_terminal, is_reaper })
     }
 
     /// Consumes the status pipe and returns whether the command started. Subsequent calls return
@@ -77,19 +78,31 @@ impl RunningExec {
 
     /// Terminates the command after its client has disconnected.
     fn abandon(&mut self) {
-        let signal = match self.reader {
-            OutputReader::Shim => Signal::SIGKILL,
-            OutputReader::Client => Signal::SIGHUP,
+        match self.reader {
+            OutputReader::Shim => self.kill(),
+            OutputReader::Client => self.signal(Signal::SIGHUP, reaper::HANGUP_REQUEST),
             OutputReader::Discard => return,
-        };
+        }
 
-        // Closing the outputs causes writes to fail and hangs up a terminal.
+        // Closing the outputs causes writes to fail and hangs up a terminal. That can end the
+        // command, so the reaper must already know of the reason.
         self.streams.outputs = [None, None];
+    }
 
-        // Signal the command's process group, which includes its descendants. Also signal the
-        // command itself, which may not have created the group yet.
+    /// Kills the command and its descendants.
+    pub fn kill(&self) {
+        self.signal(Signal::SIGKILL, reaper::KILL_REQUEST);
+    }
+
+    /// Sends `signal` to the command's process group, or the equivalent `request` to its reaper.
+    fn signal(&self, signal: Signal, request: Signal) {
+        let signal = if self.is_reaper { request } else { signal };
+
+        // The process may not have created its group yet. A reaper is alone in its group.
         let process_group = Pid::from_raw(-self.pid.as_raw());
-        for target in [process_group, self.pid] {
+        let both = [process_group, self.pid];
+        let targets: &[Pid] = if self.is_reaper { &both[1..] } else { &both };
+        for &target in targets {
             let _ = kill(target, signal);
             // Resume stopped processes so that the signal is delivered.
             let _ = kill(target, Signal::SIGCONT);

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Server;
@@ -137,9 +136,8 @@ impl Server {
 
             // The outcome is reported when the killed process is reaped.
             hook.fail(HookFailure::TimedOut(hook.timeout));
-            let process_group = Pid::from_raw(-pid.as_raw());
-            for target in [process_group, pid] {
-                let _ = kill(target, Signal::SIGKILL);
+            if let Some(command) = self.execs.iter().find(|command| command.pid == pid) {
+                command.kill();
             }
         }
     }

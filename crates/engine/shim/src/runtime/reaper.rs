@@ -1,0 +1,139 @@
+//! The parent of an exec process inside the container.
+//!
+//! If a shell is killed together with its child, the kernel hands that child to PID 1 of the
+//! container. PostgreSQL takes any child that died of a signal for a crashed backend, and restarts.
+//! The *reaper* is a subreaper between the shim and the command, so it receives those children
+//! instead. The shim cannot do this itself, because orphans never leave their PID namespace.
+//!
+//! The reaper has the confinement of the command and no descriptors, and exits with the command's
+//! code. Processes that a command leaves in the background on purpose go to PID 1, as in Docker.
+
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
+use nix::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
+
+use super::status::exit;
+
+/// Asks the reaper to kill the command and all its descendants.
+pub const KILL_REQUEST: Signal = Signal::SIGALRM;
+/// Asks the reaper to hang up the command's process group.
+pub const HANGUP_REQUEST: Signal = Signal::SIGHUP;
+
+/// Added to the signal number to form the exit code of a killed process, as in a shell.
+pub const SIGNAL_EXIT_OFFSET: i32 = 128;
+/// Maximum wait for the children of a killed command. Those that remain are ignoring the signal, or
+/// are stuck in the kernel.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Blocks all signals, so that none is lost before [`run`] and `kill -1` does not end the reaper.
+pub fn block_signals() {
+    let _ = SigSet::all().thread_block();
+}
+
+/// Supervises `command`, a child of this process, which must be a subreaper.
+pub fn run(command: Pid) -> ! {
+    // Copies of the streams and the status pipe would keep their readers from seeing the end.
+    // SAFETY: the descriptors are no longer in use, and this process exits without running
+    // destructors.
+    unsafe { libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32) };
+
+    let mut reaper = Reaper { command, code: None };
+    let signals: SigSet = [Signal::SIGCHLD, KILL_REQUEST, HANGUP_REQUEST].into_iter().collect();
+    let mut is_hung_up = false;
+
+    loop {
+        match signals.wait() {
+            Ok(KILL_REQUEST) => {
+                reaper.signal_command(Signal::SIGKILL);
+                reaper.drain(|| {
+                    kill_children();
+                    true
+                });
+                exit(SIGNAL_EXIT_OFFSET + Signal::SIGKILL as i32);
+            }
+            Ok(HANGUP_REQUEST) => {
+                is_hung_up = true;
+                reaper.signal_command(Signal::SIGHUP);
+            }
+            _ => {}
+        }
+
+        let has_children = reaper.reap();
+        let Some(code) = reaper.code else { continue };
+
+        // No client waits after a hangup, so the reaper stays for as long as any descendant.
+        if is_hung_up && has_children {
+            continue;
+        }
+        // A signal such as Ctrl-C reaches the whole group, whose other members are about to exit.
+        if code > SIGNAL_EXIT_OFFSET {
+            reaper.drain(|| killpg(command, None::<Signal>).is_ok());
+        }
+        exit(code);
+    }
+}
+
+struct Reaper {
+    command: Pid,
+    /// The command's exit code, once it has been reaped.
+    code: Option<i32>,
+}
+
+impl Reaper {
+    /// Signals the command's process group, and the command, which may not have created it yet.
+    fn signal_command(&self, signal: Signal) {
+        if self.code.is_some() {
+            return;
+        }
+
+        // `SIGCONT` resumes stopped processes, so that the first signal is delivered.
+        for signal in [signal, Signal::SIGCONT] {
+            if killpg(self.command, signal) == Err(Errno::ESRCH) {
+                let _ = kill(self.command, signal);
+            }
+        }
+    }
+
+    /// Reaps the children that have exited. Returns whether others remain.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid.as_raw_nonzero().get() == self.command.as_raw() => {
+                    let killed = status.terminating_signal().map(|n| SIGNAL_EXIT_OFFSET + n);
+                    self.code = Some(killed.or(status.exit_status()).unwrap_or(0));
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
+        }
+    }
+
+    /// Reaps children until none remain, `should_continue` returns false, or the time is up.
+    fn drain(&mut self, should_continue: impl Fn() -> bool) {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while self.reap() && should_continue() && Instant::now() < deadline {
+            std::thread::sleep(DRAIN_INTERVAL);
+        }
+    }
+}
+
+/// Kills the children of this process. They include the orphans of a killed command that had left
+/// its process group, as under `su` or `timeout`.
+fn kill_children() {
+    let Ok(entries) = std::fs::read_dir("/proc") else { return };
+    for entry in entries.flatten() {
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
+            continue;
+        };
+
+        // The container controls its `/proc`, so the kernel is asked whose child this is.
+        if super::exec::is_child(Pid::from_raw(pid)) {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+    }
+}
