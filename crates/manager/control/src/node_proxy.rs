@@ -331,6 +331,12 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn slot_resolves_to_running_task_instead_of_pending_replacement() {
+        let tasks = vec![task("t1", 1, TaskState::Running), task("t2", 1, TaskState::Pending)];
+        assert_eq!(resolve_task(&view(tasks).await, "web.1").unwrap().id, "t1");
+    }
+
+    #[tokio::test]
     async fn rejects_ambiguous_container_id() {
         let tasks = ["t1", "t2"].map(|id| task(id, 1, TaskState::Running));
         let view = view(tasks.into()).await;

@@ -3,7 +3,7 @@
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Node, Service, Task};
+use swarm_api::{Node, Service, Task, TaskState};
 use swarm_raft_store::{ResolveError, View};
 
 /// Resolves `reference` to a service (by name or ID) or to a task (by ID or a name such as
@@ -28,11 +28,14 @@ fn find_service_or_task<'v>(
     if let Some((service, slot)) = reference.split_once('.') {
         let service = view.resolve::<Service>(service)?;
 
-        // A slot also has the tasks that were replaced. Prefer a live task, then the newest.
+        // A slot also has the tasks that were replaced. Prefer a live task, then a running one, then
+        // the newest.
         let task = view
             .tasks_by_service(service.id())
             .filter(|task| is_in_slot(view, task, slot))
-            .max_by_key(|task| (is_live(task), task.created_index(), &task.id));
+            .max_by_key(|task| {
+                (is_live(task), is_serving(view, task), task.created_index(), &task.id)
+            });
         return Ok(task.map(|task| (service, Some(task))));
     }
 
@@ -46,6 +49,13 @@ fn find_service_or_task<'v>(
             Ok(service.map(|service| (service, Some(task))))
         }
     }
+}
+
+/// Returns whether the task is live and running on a node that is not down.
+fn is_serving(view: &View, task: &Task) -> bool {
+    is_live(task)
+        && task.state() == TaskState::Running
+        && view.node_of(task).is_some_and(|node| !node.is_down())
 }
 
 /// Returns whether `slot` is the task's slot number or, for a global task, its node's ID or
