@@ -32,6 +32,7 @@ pub mod host_access;
 pub mod limits;
 pub mod log_export;
 pub mod mount;
+pub mod one_off;
 pub mod privileges;
 pub mod userns;
 pub mod volume;

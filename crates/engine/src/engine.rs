@@ -135,6 +135,8 @@ struct ContainerEntry {
     last_exit: watch::Sender<Option<ExitStatus>>,
     /// Set to `true` when the container is removed.
     removed: watch::Sender<bool>,
+    /// Set to `true` when a client has attached.
+    attached: watch::Sender<bool>,
     /// Serializes setup, start and update operations.
     op_lock: OperationLock,
     /// Whether the container has exited and its log is complete.
@@ -173,6 +175,7 @@ impl ContainerEntry {
             phase: watch::Sender::new(phase),
             last_exit: watch::Sender::new(last_exit),
             removed: watch::Sender::new(false),
+            attached: watch::Sender::new(false),
             op_lock: OperationLock::default(),
             exited: watch::Sender::new(exited),
             health: watch::Sender::new(HealthState::None),

@@ -238,6 +238,7 @@ impl Controller for ContainerController {
             let container = self.require_container()?;
             if container.phase == Phase::Created {
                 self.wait_for_volume_handover().await;
+                self.wait_for_client(&container).await?;
                 self.acquire_lease(&container).await?;
                 self.publish_ports().await?;
                 self.node.engine.start(&container.id).await?;

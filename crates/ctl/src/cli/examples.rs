@@ -79,6 +79,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("service scale", &["swarmctl service scale web=5 api=2"]),
     ("service ps", &["swarmctl service ps --filter desired-state=running web"]),
     ("service logs", &["swarmctl service logs --follow --tail 100 web"]),
+    ("service restart", &["swarmctl service restart web"]),
+    ("service run", &["swarmctl service run web ./manage.py migrate"]),
     ("service rollback", &["swarmctl service rollback web"]),
     (
         "stack deploy",
@@ -131,6 +133,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("backup-target env", &["swarmctl backup-target env offsite shop_db"]),
     ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
+    ("debug", &["swarmctl debug web.1", "swarmctl debug --copy web.1 ls /target"]),
     ("exec", &["swarmctl exec -it web.1 sh"]),
     ("logs", &["swarmctl logs --follow web.1"]),
     ("cp", &["swarmctl cp web.1:/etc/nginx/nginx.conf ."]),

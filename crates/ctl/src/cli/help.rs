@@ -21,8 +21,8 @@ pub const GROUPS: [(&str, &str); 8] = [
     ),
     (
         "Container Commands",
-        "run exec ps logs attach cp stats port-forward create start stop restart kill pause \
-         unpause wait rm rename port diff export commit container",
+        "run exec debug ps logs attach cp stats port-forward create start stop restart kill \
+         pause unpause wait rm rename port diff export commit container",
     ),
     ("Image Commands", "build images pull push login logout image manifest registry"),
     ("Security Commands", "client audit ca certificate acme trust scan unlock unlock-key"),

@@ -16,6 +16,7 @@ mod inspect;
 mod lifecycle;
 mod logs;
 pub mod ls;
+pub mod one_off;
 mod port;
 mod port_forward;
 mod prune;
@@ -46,6 +47,8 @@ pub enum ContainerCommand {
     Run(Box<run::RunFlags>),
     /// Run a command alongside a container's main process
     Exec(exec::ExecFlags),
+    /// Run debugging tools next to a task, or in a copy of one that keeps crashing
+    Debug(one_off::DebugFlags),
     /// List containers
     #[command(visible_alias = "ls", alias = "list")]
     Ps(ls::LsFlags),
@@ -124,6 +127,7 @@ impl ContainerCommand {
         match self {
             Self::Run(flags) => flags.run(client).await,
             Self::Exec(flags) => flags.run(client).await,
+            Self::Debug(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,
             Self::Attach(flags) => flags.run(client).await,

@@ -9,6 +9,7 @@ pub mod logs;
 mod ls;
 mod promote;
 mod ps;
+mod restart;
 mod rm;
 mod rollback;
 mod scale;
@@ -20,6 +21,7 @@ use clap::{Parser, Subcommand};
 use swarm_api::{Service, ServiceSpec};
 
 use crate::client::Client;
+use crate::commands::container::one_off::ServiceRunFlags;
 use crate::output;
 
 pub use flags::lists::{parse_env, read_env_file};
@@ -45,11 +47,15 @@ pub enum ServiceCommand {
     Promote(promote::PromoteFlags),
     /// List the tasks of services
     Ps(ps::PsFlags),
+    /// Replace all tasks of services with a rolling update, or run jobs again
+    Restart(restart::RestartFlags),
     /// Remove services
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
     /// Revert a service to its previous configuration or an earlier version
     Rollback(rollback::RollbackFlags),
+    /// Run a command in a one-off task with a service's image, secrets, mounts and networks
+    Run(ServiceRunFlags),
     /// Scale replicated services
     Scale(scale::ScaleFlags),
     /// Show resource usage of services
@@ -69,8 +75,10 @@ impl ServiceCommand {
             Self::Ls(flags) => flags.run(client).await,
             Self::Promote(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
+            Self::Restart(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Rollback(flags) => flags.run(client).await,
+            Self::Run(flags) => flags.run(client).await,
             Self::Scale(flags) => flags.run(client).await,
             Self::Stats(flags) => flags.run(client).await,
             Self::Update(flags) => flags.run(client).await,

@@ -68,7 +68,16 @@ impl Engine {
         });
 
         let output = Output { spool, _reader: AbortOnDropHandle::new(reader) };
+        entry.attached.send_replace(true);
         Ok(Attachment { entry, input, output })
+    }
+
+    /// Waits until a client has attached to the container since this engine was opened.
+    pub async fn wait_attached(&self, id: &str) -> Result<(), EngineError> {
+        let entry = self.find_entry(id)?;
+        // The channel cannot close, because `entry` has its sender.
+        let _ = entry.attached.subscribe().wait_for(|attached| *attached).await;
+        Ok(())
     }
 
     /// Sends an attach request to the container's shim.

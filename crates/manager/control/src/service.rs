@@ -24,6 +24,7 @@ pub mod canary;
 pub(crate) mod canonical;
 pub mod declarative;
 pub mod image_access;
+pub mod one_off;
 pub mod ports;
 pub mod problems;
 mod resolve;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::future::select_all;
-use swarm_api::{HostAccess, Task, TaskSpec};
+use swarm_api::{HostAccess, Task, TaskSpec, one_off};
 use swarm_engine::spec::{ContainerSpec, NetworkMode, SharedMemory, Sharing};
 use swarm_engine::{ContainerState, Owner, Phase};
 use swarm_spec::grant;
@@ -60,6 +60,12 @@ impl ContainerController {
                 }
                 spec.pid = Sharing::Other(format!("/proc/{pid}/ns/pid").into());
             }
+            // Debugging tools must not be host root next to a remapped task. They enter the user
+            // namespace that owns the joined network namespace.
+            if self.debugged_task().is_some() && service == access.network_service {
+                spec.users.clone_from(&other.spec().users);
+                spec.userns_fallback.clone_from(&other.spec().userns_fallback);
+            }
             if service == access.ipc_service {
                 spec.shm = SharedMemory::Container(other.id.clone());
             }
@@ -69,6 +75,11 @@ impl ContainerController {
         spec.labels.insert(JOINED_LABEL.into(), ids.join(","));
         self.progress.send_replace(String::new());
         Ok(())
+    }
+
+    /// Returns the ID of the only task that a debugging session may join.
+    fn debugged_task(&self) -> Option<&String> {
+        self.task.container()?.labels.get(one_off::DEBUGGED_TASK_LABEL)
     }
 
     /// Waits for a task of `service` to run. Fails if this node no longer has a task of it.
@@ -81,6 +92,7 @@ impl ContainerController {
                 .values()
                 .map(|task| &**task)
                 .filter(|task| is_live_task_of(task, service))
+                .filter(|task| self.debugged_task().is_none_or(|id| *id == task.id))
                 .collect();
             if tasks.is_empty() {
                 return Err(fatal(format!("service {service} no longer has a task on this node")));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use swarm_api::{Protocol, sanitize};
+use swarm_api::{Protocol, one_off, sanitize};
 use swarm_engine::{ContainerState, HealthState};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -19,7 +19,22 @@ use crate::tasks::lease;
 /// because of that exit.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
 
+/// Time for the client of a one-off task to attach, after which the command is not run.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
+
 impl ContainerController {
+    /// Delays a one-off task until its client has attached, so that it misses no output.
+    pub(super) async fn wait_for_client(&self, container: &ContainerState) -> Result<(), StepError> {
+        if !one_off::is_one_off(container.labels()) {
+            return Ok(());
+        }
+
+        match timeout(ATTACH_TIMEOUT, self.node.engine.wait_attached(&container.id)).await {
+            Ok(result) => Ok(result?),
+            Err(_) => Err(fatal("no client attached to the one-off task")),
+        }
+    }
+
     /// Runs the post-start hooks, or waits for those that a previous daemon has started.
     pub(super) async fn run_post_start(&self, container: &ContainerState) -> Result<(), StepError> {
         if !self.post_start_pending.load(Ordering::SeqCst) {

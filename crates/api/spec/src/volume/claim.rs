@@ -2,7 +2,7 @@
 //! not depend on the node or the task ID, so that the managers can compute it.
 
 use swarm_api::service_spec::Mode;
-use swarm_api::{Mount, Service, TaskSpec};
+use swarm_api::{Mount, Service, TaskSpec, one_off};
 use swarm_template::{Context, Expander};
 
 use super::policy::{self, NodeLoss};
@@ -136,6 +136,13 @@ fn is_persistent_and_local(mount: &Mount) -> bool {
 }
 
 fn runs_one_task(service: &Service) -> bool {
+    // A one-off task runs next to the tasks of its service. If it counted as the only writer, it
+    // would make their volume managed, and they would all have to move to its node.
+    let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    if annotations.is_some_and(|annotations| one_off::is_one_off(&annotations.labels)) {
+        return false;
+    }
+
     let autoscale = service.spec.as_ref().and_then(|spec| spec.autoscale.as_ref());
     match service.mode() {
         Mode::Replicated(mode) => autoscale.map_or(mode.replicas, |policy| policy.max) <= 1,
@@ -163,6 +170,17 @@ mod tests {
 
     fn replicated(replicas: u64) -> Mode {
         Mode::Replicated(ReplicatedMode { replicas })
+    }
+
+    #[test]
+    fn one_off_task_does_not_make_a_volume_managed() {
+        let mut job = service(Mode::ReplicatedJob(Default::default()), "src=data");
+        let is_stateful = |job: &Service| claims(job, job.task_spec().unwrap(), 1)[0].is_stateful();
+        assert!(is_stateful(&job));
+
+        let annotations = job.spec.as_mut().unwrap().annotations.as_mut().unwrap();
+        annotations.labels.insert(one_off::LABEL.into(), "web".into());
+        assert!(!is_stateful(&job));
     }
 
     #[test]

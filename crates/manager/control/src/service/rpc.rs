@@ -16,6 +16,8 @@ crate::control_service! {
         audit |request, view| describe_existing::<Service>(view, &request.service_id);
     remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove,
         audit |request, view| describe_existing::<Service>(view, &request.service);
+    run_one_off(RunOneOffRequest) -> RunOneOffResponse = service::one_off::run,
+        audit |request, view| service::one_off::describe(view, request);
     batch_update_services(BatchUpdateServicesRequest) -> BatchUpdateServicesResponse =
         service::batch_update,
         audit |request, view| describe_services(view, request);

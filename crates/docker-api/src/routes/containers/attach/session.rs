@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt;
+use swarm_api::one_off::is_one_off;
 use swarm_engine::{ContainerState, Output, Phase, SessionInput};
 use swarm_standalone::host_config::ContainerSettings;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
@@ -69,6 +70,14 @@ impl Session {
                 if self.forward_input(reader, input).await == InputEnd::DetachKeys {
                     return self.api.emit_container_event(&self.container, "detach", &[]);
                 }
+                // The input from a terminal ends only if the client is gone, and nothing else would
+                // end a shell that waits for it.
+                let has_terminal_input = self.options.stdin && self.container.spec().tty;
+                if has_terminal_input && is_one_off(self.container.labels()) {
+                    // Fails if the container has already exited.
+                    let _ = self.api.engine().kill_and_wait(&self.container.id).await;
+                }
+
                 // A client that has only closed its input still receives the output.
                 hangup.await;
             };
@@ -115,7 +124,9 @@ impl Session {
         }
 
         input.close();
-        if stdin && ContainerSettings::from_container(&self.container).stdin_once {
+        let is_only_client = is_one_off(self.container.labels())
+            || ContainerSettings::from_container(&self.container).stdin_once;
+        if stdin && is_only_client {
             // Fails if the container has already exited.
             let _ = self.api.engine().close_stdin(&self.container.id).await;
         }

@@ -1,0 +1,79 @@
+//! One-off tasks. Each is a job that is derived from a service, so it passes the same admission,
+//! image policy and quotas as any other, and follows the service's managed volumes.
+
+mod expiry;
+mod spec;
+
+use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
+use swarm_api::{ContainerSpec, id};
+use swarm_raft_store::View;
+use swarm_rpc::prelude::*;
+
+pub use self::expiry::OneOffExpiry;
+use super::{create_one, new_service};
+use crate::audit_resource::describe_existing;
+use crate::context::ControlContext;
+use crate::node_proxy::resolve_task;
+use crate::operator::{check_readable, restricted_client};
+use crate::task::find;
+
+/// Maximum length of the part of a job's name that is the name of its service.
+const MAX_PREFIX_LEN: usize = 40;
+
+/// Creates the job. Fails unless the caller may change the service, as `exec` does.
+pub async fn run(
+    context: &ControlContext,
+    request: RunOneOffRequest,
+) -> Result<RunOneOffResponse, ApiError> {
+    let view = context.view().await?;
+    let (source, mut task) = find::service_or_task(&view, &request.target)?;
+    check_readable(context.client.as_ref(), source)?;
+
+    let is_debug = !request.debug_image.is_empty();
+    if is_debug && task.is_none() {
+        task = Some(resolve_task(&view, &request.target)?);
+    }
+
+    let service_id = context.nth_new_id(0);
+    let prefix: String = source.name().chars().take(MAX_PREFIX_LEN).collect();
+    let name = format!("{prefix}-run-{}", id::short(&service_id));
+    let (spec, note) = spec::derive(&view, source, task, &name, &request);
+
+    // An admin's credentials must not pull an image that an operator has chosen.
+    let is_foreign_image = is_debug && restricted_client(context.client.as_ref()).is_some();
+    let registry_auth = if is_foreign_image { None } else { source.registry_auth.clone() };
+    let creation = CreateServiceRequest { spec: Some(spec), registry_auth, ..Default::default() };
+    let job = new_service(service_id.clone(), creation)?;
+
+    let now = context.clock.now();
+    context
+        .write_idempotent(|tx| {
+            create_one(context, tx, job.clone(), now)?;
+
+            let mut created = tx.view().resolve::<Service>(&service_id)?.clone();
+            inherit_image_access(source, &mut created);
+            Ok(tx.update(created)?)
+        })
+        .await?;
+    Ok(RunOneOffResponse { service_id, note })
+}
+
+/// Gives the service's images the same restrictions in the job. The caller did not choose them, so
+/// an admin must not lift the restrictions of the operator who did.
+fn inherit_image_access(source: &Service, job: &mut Service) {
+    let container = source.spec.as_ref().and_then(ServiceSpec::container);
+    for image in container.into_iter().flat_map(ContainerSpec::images) {
+        match source.image_access.get(image) {
+            Some(access) => job.image_access.insert(image.to_owned(), *access),
+            None => job.image_access.remove(image),
+        };
+    }
+    super::image_access::remove_unused(job);
+}
+
+/// Names the audited object. The command is omitted, because it may contain passwords.
+pub(super) fn describe(view: &View, request: &RunOneOffRequest) -> String {
+    let service = find::service_or_task(view, &request.target).map(|(service, _)| &service.id);
+    describe_existing::<Service>(view, service.unwrap_or(&request.target))
+}

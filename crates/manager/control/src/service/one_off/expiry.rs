@@ -1,0 +1,71 @@
+//! Removes the one-off jobs that their clients have left behind.
+
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, TaskState, one_off};
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, StoreError, View};
+
+/// Interval between checks while there are one-off jobs.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Time for which a job without a task on a node is kept, so that its logs can still be read.
+const RETENTION: Duration = Duration::from_secs(600);
+
+/// Removes one-off jobs that have ended, or that no node can run.
+pub struct OneOffExpiry {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for OneOffExpiry {
+    /// Whether there are one-off jobs.
+    type Input = bool;
+    const NAME: &'static str = "one-off-expiry";
+
+    fn is_relevant(change: &Change) -> bool {
+        change.object::<Service>().is_some_and(is_one_off)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<bool> {
+        Jobs::with_input(Some(view.all::<Service>().any(is_one_off)))
+    }
+
+    async fn run(&self, _key: &str, has_jobs: bool) -> Result<Next, JobError> {
+        if !has_jobs {
+            return Ok(Next::on_change());
+        }
+
+        let now = self.clock.now();
+        let removal = self.store.transact(now, |tx| {
+            let view = tx.view().clone();
+            for job in view.all::<Service>().filter(|job| is_expired(&view, job, now)) {
+                tx.remove::<Service>(job.id())?;
+            }
+            Ok::<(), StoreError>(())
+        });
+        removal.await?;
+        Ok(Next::after(CHECK_INTERVAL))
+    }
+}
+
+fn is_one_off(service: &Service) -> bool {
+    service.is_job() && service.labels().is_some_and(one_off::is_one_off)
+}
+
+fn is_expired(view: &View, job: &Service, now: UnixTime) -> bool {
+    if !is_one_off(job) {
+        return false;
+    }
+
+    let mut last_change = job.meta.and_then(|meta| meta.created_at);
+    for task in view.tasks_by_service(job.id()) {
+        if task.should_run() && (TaskState::Assigned..=TaskState::Running).contains(&task.state()) {
+            return false;
+        }
+        last_change = task.status.as_ref().and_then(|status| status.timestamp);
+    }
+    last_change.is_some_and(|time| UnixTime::from(&time) + RETENTION <= now)
+}

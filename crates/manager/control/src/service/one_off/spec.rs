@@ -1,0 +1,169 @@
+//! Derives the spec of a one-off job from its service.
+
+use std::collections::BTreeMap;
+
+use swarm_api::object::Stored;
+use swarm_api::{
+    Annotations, ContainerSpec, HealthConfig, HostAccess, Mount, Placement, ReplicatedJobMode,
+    RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState, Userns, mount,
+    one_off, service_spec, stack,
+};
+use swarm_raft_store::View;
+use swarm_rpc::RunOneOffRequest;
+use swarm_spec::volume::claim;
+
+/// Mount point of the service's image in a debugging copy.
+const TARGET_DIR: &str = "/target";
+
+/// Returns the spec of the job `name`, and a note for the user, which may be empty. `task` is the
+/// selected task of `source`, which a debugging session requires.
+pub(super) fn derive(
+    view: &View,
+    source: &Service,
+    task: Option<&Task>,
+    name: &str,
+    request: &RunOneOffRequest,
+) -> (ServiceSpec, String) {
+    let (mut template, note) = match task {
+        Some(task) if !request.debug_image.is_empty() => debug(view, source, task, request),
+        _ => (copy_template(source, task), String::new()),
+    };
+
+    let condition = RestartCondition::None.into();
+    template.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
+    apply_command(template.container.get_or_insert_default(), source, request);
+
+    // Other labels could make a proxy or a monitor take the job for the service.
+    let mut labels = BTreeMap::from([(one_off::LABEL.to_owned(), source.name().to_owned())]);
+    if !stack::stack_of(source).is_empty() {
+        labels.insert(stack::NAMESPACE_LABEL.into(), stack::stack_of(source).into());
+    }
+
+    let mode = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+    let spec = ServiceSpec {
+        annotations: Some(Annotations { name: name.into(), labels }),
+        task: Some(template),
+        mode: Some(service_spec::Mode::ReplicatedJob(mode)),
+        ..ServiceSpec::default()
+    };
+    (spec, note)
+}
+
+/// Copies the template of the task or the service, without anything that attracts its traffic.
+fn copy_template(source: &Service, task: Option<&Task>) -> TaskSpec {
+    let original = task.and_then(|task| task.spec.as_deref()).or(source.task_spec());
+    let mut template = original.cloned().unwrap_or_default();
+    template.singleton = false;
+
+    for network in &mut template.networks {
+        network.aliases.clear();
+        network.ipv4_address.clear();
+        network.ipv6_address.clear();
+    }
+
+    // A template in a volume's name would otherwise expand to the job's name and slot.
+    let slot = task.map_or(1, |task| task.slot);
+    let mounts = &mut template.container.get_or_insert_default().mounts;
+    for volume in mounts.iter_mut().filter(|mount| mount.r#type() == mount::Type::Volume) {
+        if let Some(name) = claim::volume_name(source, volume, slot) {
+            volume.source = name;
+        }
+    }
+
+    // Bind mounts and unmanaged volumes have the task's data only on its node.
+    if let Some(node_id) = task.and_then(Task::node_id) {
+        template.placement.get_or_insert_default().constraints.push(format!("node.id=={node_id}"));
+    }
+    template
+}
+
+fn debug(
+    view: &View,
+    source: &Service,
+    task: &Task,
+    request: &RunOneOffRequest,
+) -> (TaskSpec, String) {
+    let name = task.slot_name();
+    let is_running = task.should_run()
+        && (TaskState::Starting..=TaskState::Running).contains(&task.state())
+        && view.node_of(task).is_some_and(|node| node.is_ready());
+    if is_running && !request.debug_copy {
+        let note = format!("sharing the processes and network of {name}; its files are in /proc/1/root");
+        return (join_task(source, task, &request.debug_image), note);
+    }
+
+    let mut template = copy_template(source, Some(task));
+    let container = template.container.get_or_insert_default();
+    let image = std::mem::replace(&mut container.image, request.debug_image.clone());
+    container.mounts.push(Mount {
+        r#type: mount::Type::Image.into(),
+        source: image,
+        target: TARGET_DIR.into(),
+        read_only: true,
+        ..Mount::default()
+    });
+    container.command.clear();
+    container.dir = TARGET_DIR.into();
+    // The service's user may be a name that the tools' image does not have.
+    container.user.clear();
+    container.groups.clear();
+
+    let reason = if is_running { String::new() } else { format!("{name} is not running: ") };
+    let note = format!(
+        "{reason}using a copy with the variables, secrets, mounts and networks of {name}; its \
+         image is in {TARGET_DIR}"
+    );
+    (template, note)
+}
+
+/// Returns the template of a container that joins the namespaces of a running task.
+fn join_task(source: &Service, task: &Task, image: &str) -> TaskSpec {
+    let access = HostAccess {
+        pid_service: source.name().into(),
+        network_service: source.name().into(),
+        ..HostAccess::default()
+    };
+    let mut container = ContainerSpec {
+        image: image.into(),
+        labels: BTreeMap::from([(one_off::DEBUGGED_TASK_LABEL.to_owned(), task.id.clone())]),
+        host_access: Some(access),
+        ..ContainerSpec::default()
+    };
+
+    // The capability opens the processes of all users. It is withheld in the host's user namespace,
+    // where the task could take it from the tools.
+    let status = task.status.as_ref().and_then(|status| status.container.as_ref());
+    if status.is_some_and(|status| status.userns() == Userns::Private) {
+        container.cap_add.push("CAP_SYS_PTRACE".into());
+    }
+
+    let constraints = vec![format!("node.id=={}", task.node_id)];
+    TaskSpec {
+        container: Some(container),
+        placement: Some(Placement { constraints, ..Placement::default() }),
+        ..TaskSpec::default()
+    }
+}
+
+/// Replaces the main process, and removes the checks and hooks that belong to the old one.
+fn apply_command(container: &mut ContainerSpec, source: &Service, request: &RunOneOffRequest) {
+    container.args.clone_from(&request.args);
+    if !request.entrypoint.is_empty() {
+        container.command.clone_from(&request.entrypoint);
+    }
+    if !request.user.is_empty() {
+        container.user.clone_from(&request.user);
+    }
+    container.env.extend(request.env.iter().cloned());
+    container.tty = request.tty;
+    container.open_stdin = request.stdin;
+
+    container.healthcheck =
+        Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
+    container.post_start.clear();
+    container.pre_stop.clear();
+
+    let kept = [stack::NAMESPACE_LABEL, one_off::DEBUGGED_TASK_LABEL];
+    container.labels.retain(|key, _| kept.contains(&key.as_str()));
+    container.labels.insert(one_off::LABEL.into(), source.name().into());
+}
