@@ -1,6 +1,6 @@
 //! Simulated worker agent. It registers with the current leader and advances each task toward its
 //! desired state without running containers. Tasks and agents fail at random. Started tasks write
-//! to their volumes, also while the agent is disconnected.
+//! to their volumes, also while the agent is disconnected. Clones of its machine try to register.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::id::Id;
 use swarm_api::{
-    HttpTraffic, NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding,
+    HttpTraffic, Machine, Node, NodeDescription, NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding,
 };
 use swarm_ca::Caller;
 use swarm_control::node_volumes::NodeVolumesService;
@@ -23,7 +23,7 @@ use swarm_raft_store::View;
 use swarm_rpc::assignments_message::Type;
 use swarm_rpc::dispatcher_server::Dispatcher as _;
 use swarm_rpc::{
-    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NetworksAppliedRequest,
+    AssignmentsMessage, AssignmentsRequest, ErrorReason, HeartbeatRequest, NetworksAppliedRequest,
     SessionRequest, UpdateTaskStatusRequest,
 };
 use tokio_stream::StreamExt;
@@ -77,6 +77,7 @@ pub struct Agent {
     tasks: BTreeMap<String, LocalTask>,
     old_reports: VecDeque<TaskStatusUpdate>,
     certificate: NodeCertificate,
+    machine: Machine,
 }
 
 impl Agent {
@@ -88,6 +89,7 @@ impl Agent {
             tasks: BTreeMap::new(),
             old_reports: VecDeque::new(),
             certificate: NodeCertificate::default(),
+            machine: Machine { boot_id: "original".into(), disk_stamp: 1 },
         }
     }
 
@@ -98,6 +100,9 @@ impl Agent {
                 let result = stop.run_until_cancelled(self.run_session(&dispatcher)).await;
                 if let Some(Err(status)) = result {
                     let reason = status.message();
+                    if ErrorReason::from_status(&status) == ErrorReason::NodeCloned {
+                        self.world.report_violation(format!("the original was rejected: {reason}"));
+                    }
                     self.world
                         .trace
                         .record(format!("agent {} lost its session: {reason}", self.node_id));
@@ -135,7 +140,12 @@ impl Agent {
     }
 
     async fn run_session(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
-        let session = dispatcher.session(self.request(SessionRequest::default())).await?;
+        let registration = SessionRequest {
+            description: self.description(),
+            machine: Some(self.machine.clone()),
+            ..SessionRequest::default()
+        };
+        let session = dispatcher.session(self.request(registration)).await?;
         let mut session = session.into_inner();
         let first_message = session.next().await.ok_or_else(session_closed)??;
         let session_id = first_message.session_id.clone();
@@ -188,13 +198,18 @@ impl Agent {
             return Err(Status::unavailable("agent disconnected"));
         }
 
+        self.machine.disk_stamp += 1;
         let heartbeat = HeartbeatRequest {
+            disk_stamp: self.machine.disk_stamp,
             session_id: session_id.to_owned(),
             tls: self.certificate.report(&self.world),
             http_traffic: self.http_traffic(),
             ..Default::default()
         };
         dispatcher.heartbeat(self.request(heartbeat)).await?;
+        if self.world.faults_enabled() && self.world.chance(0.02) {
+            self.boot_clone(dispatcher);
+        }
 
         let roll = self.world.with_rng(|rng| rng.random_range(0..=self.faults.skipped_ticks));
         if roll == 0 || !self.world.faults_enabled() {
@@ -204,13 +219,42 @@ impl Agent {
         Ok(())
     }
 
-    /// Returns the traffic of this node's proxy. The latest store stands in for its routing table.
-    fn http_traffic(&self) -> Vec<HttpTraffic> {
+    /// Lets a copy of this machine register from another address. The leader has just received a
+    /// heartbeat from the original, so it must not accept the copy.
+    fn boot_clone(&self, dispatcher: &Dispatcher) {
+        let Some(original) = self.description() else { return };
+        let description = NodeDescription { listen_addr: "192.0.2.1:2377".into(), ..original };
+        let machine = Machine { boot_id: "clone".into(), ..self.machine.clone() };
+        let request = self.request(SessionRequest {
+            description: Some(description),
+            machine: Some(machine),
+            ..SessionRequest::default()
+        });
+
+        let world = Arc::clone(&self.world);
+        let dispatcher = dispatcher.clone();
+        let node_id = self.node_id.clone();
+        tokio::spawn(async move {
+            if dispatcher.session(request).await.is_ok() {
+                world.report_violation(format!("a clone of {node_id} took over its session"));
+            }
+        });
+    }
+
+    /// Returns the description that the scenario has stored for this node.
+    fn description(&self) -> Option<NodeDescription> {
+        self.latest_view()?.get::<Node>(Id::new(&self.node_id))?.description.clone()
+    }
+
+    fn latest_view(&self) -> Option<View> {
         let instances =
             self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
-        let latest =
-            instances.map(|instance| instance.replica.store().view()).max_by_key(View::version);
-        match latest {
+        instances.map(|instance| instance.replica.store().view()).max_by_key(View::version)
+    }
+
+    /// Returns the traffic of this node's proxy. The latest store stands in for its routing table.
+    fn http_traffic(&self) -> Vec<HttpTraffic> {
+        match self.latest_view() {
             Some(view) => self.world.proxies.lock().traffic(&view),
             None => Vec::new(),
         }
@@ -307,6 +351,7 @@ impl Agent {
 
     /// Simulates a node crash by failing all started tasks.
     fn crash(&mut self) {
+        self.machine.boot_id = format!("boot at {}", self.machine.disk_stamp);
         for local in self.tasks.values_mut().filter(|local| local.state >= TaskState::Starting) {
             local.state = local.state.max(TaskState::Failed);
             local.is_reported = false;

@@ -57,9 +57,9 @@ fn uses_start_first(service: &Service) -> bool {
     configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
-/// Returns whether the task is being moved off its node by an eviction or a drain.
+/// Returns whether the task is being moved off its node by an eviction, a drain or a failure.
 fn is_leaving(view: &View, task: &Task) -> bool {
     let node = view.node_of(task);
     let availability = node.and_then(|node| node.spec.as_ref()).map(|spec| spec.availability());
-    !task.eviction_reason.is_empty() || availability == Some(NodeAvailability::Drain)
+    node.is_some_and(|node| node.is_down()) || !task.eviction_reason.is_empty() || availability == Some(NodeAvailability::Drain)
 }

@@ -1,10 +1,11 @@
 //! A running task is stopped only if its service or node has changed, or another task replaces it.
+//! A node that is down is not a cause until the replacement has a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{NodeAvailability, Service, Task, TaskState};
+use swarm_api::{NodeAvailability, Service, Task, TaskState, Volume};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -58,7 +59,11 @@ impl RestartNeedsCause {
 
         let is_drained =
             node.spec.as_ref().is_some_and(|spec| spec.availability() == NodeAvailability::Drain);
-        let node_changed = node.version() > self.previous_version || !node.is_ready() || is_drained;
+        let node_changed = if node.is_down() && !service.is_job() {
+            is_replaced(view, task)
+        } else {
+            node.version() > self.previous_version || !node.is_ready() || is_drained
+        };
         let service_changed =
             service.version() > self.previous_version || service.spec_version != task.spec_version;
 
@@ -66,5 +71,17 @@ impl RestartNeedsCause {
             || !task.eviction_reason.is_empty()
             || node_changed
             || service_changed
+            || (node.is_down() && self.has_volume_changed(view, task))
     }
+
+    fn has_volume_changed(&self, view: &View, task: &Task) -> bool {
+        let mut volumes = task.volumes.iter().map(|bound| view.get::<Volume>(bound.volume_id()));
+        volumes.any(|volume| volume.is_none_or(|volume| volume.version() > self.previous_version))
+    }
+}
+
+/// Returns whether another task of the slot should run, and has a node.
+fn is_replaced(view: &View, task: &Task) -> bool {
+    let mut tasks = view.tasks_by_service(task.service_id());
+    tasks.any(|other| other.slot == task.slot && other.should_run() && other.node_id().is_some())
 }
