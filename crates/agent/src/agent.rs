@@ -206,7 +206,8 @@ impl Agent {
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let stamps = machine.clone().advance_stamp(session.clone(), assignments.clone());
-        actors.spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));
+        actors
+            .spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));
         actors.spawn_http_proxy(&doctor, &cancel);
         let usage = actors.spawn_monitors(&config, &session, &cancel);
 

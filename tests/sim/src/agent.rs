@@ -13,7 +13,8 @@ use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::id::Id;
 use swarm_api::{
-    HttpTraffic, Machine, Node, NodeDescription, NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding,
+    HttpTraffic, Machine, Node, NodeDescription, NodeRole, Task, TaskState, TaskStatus,
+    TaskStatusUpdate, VolumeBinding,
 };
 use swarm_ca::Caller;
 use swarm_control::node_volumes::NodeVolumesService;

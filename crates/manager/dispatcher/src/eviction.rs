@@ -74,7 +74,9 @@ impl Pauses {
             Ok::<(), StoreError>(())
         });
         match written.await {
-            Ok(()) => tracing::warn!(nodes = ?expired, "nodes did not return; evicting their tasks"),
+            Ok(()) => {
+                tracing::warn!(nodes = ?expired, "nodes did not return; evicting their tasks")
+            }
             Err(error) if error.is_leadership_lost() => return Err(DispatchError::Store(error)),
             Err(error) => tracing::warn!(%error, "failed to resume eviction"),
         }

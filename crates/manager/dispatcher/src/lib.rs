@@ -338,7 +338,8 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // as ready.
         let session =
             shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
-        let registered = register::register(shared, &session, description.as_ref(), admitted.as_ref()).await;
+        let registered =
+            register::register(shared, &session, description.as_ref(), admitted.as_ref()).await;
         if let Err(error) = registered {
             shared.sessions.close(&session);
             return Err(error.into());

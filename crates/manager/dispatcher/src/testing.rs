@@ -53,7 +53,8 @@ impl TestDispatcher {
     pub async fn open_session(&self, node: &str) -> Agent {
         let view = self.dispatcher.shared.store.view();
         let description = view.get::<Node>(Id::new(node)).and_then(|n| n.description.clone());
-        let request = request_from(node, SessionRequest { description, ..SessionRequest::default() });
+        let request =
+            request_from(node, SessionRequest { description, ..SessionRequest::default() });
         let mut messages = self.dispatcher.session(request).await.unwrap().into_inner();
         let first_message = messages.next().await.unwrap().unwrap();
         Agent {

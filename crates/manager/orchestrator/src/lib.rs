@@ -53,11 +53,11 @@ pub use allocate::{AddressUsage, AllocationError, address_usage, holds_address, 
 pub use connect::NetworkConnector;
 pub use explain::explain;
 pub use orchestrate::global::should_have_task;
+pub use orchestrate::unreachable::EVICTION_PAUSE;
 pub use pass::plan::Plan;
 pub use rebalance::{Relocation, plan_relocations, relocate};
 pub use runner::{ReconcileError, run, run_with_clock};
 pub use simulate::simulate;
-pub use orchestrate::unreachable::EVICTION_PAUSE;
 pub use slot::up_to_date::meets_constraints;
 
 use orchestrate::depends_on;

@@ -61,5 +61,7 @@ fn uses_start_first(service: &Service) -> bool {
 fn is_leaving(view: &View, task: &Task) -> bool {
     let node = view.node_of(task);
     let availability = node.and_then(|node| node.spec.as_ref()).map(|spec| spec.availability());
-    node.is_some_and(|node| node.is_down()) || !task.eviction_reason.is_empty() || availability == Some(NodeAvailability::Drain)
+    node.is_some_and(|node| node.is_down())
+        || !task.eviction_reason.is_empty()
+        || availability == Some(NodeAvailability::Drain)
 }

@@ -89,7 +89,10 @@ impl ContainerController {
 
     /// Selects the user namespace. Fails if the task requires a private one and its spec rules that
     /// out.
-    pub(super) async fn select_userns(&self, spec: &ContainerSpec) -> Result<Selection, CreateError> {
+    pub(super) async fn select_userns(
+        &self,
+        spec: &ContainerSpec,
+    ) -> Result<Selection, CreateError> {
         let mut user = spec.user.clone();
         if user.is_none() {
             // A missing image is reported when the container is created.

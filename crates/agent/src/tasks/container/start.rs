@@ -24,7 +24,10 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ContainerController {
     /// Delays a one-off task until its client has attached, so that it misses no output.
-    pub(super) async fn wait_for_client(&self, container: &ContainerState) -> Result<(), StepError> {
+    pub(super) async fn wait_for_client(
+        &self,
+        container: &ContainerState,
+    ) -> Result<(), StepError> {
         if !one_off::is_one_off(container.labels()) {
             return Ok(());
         }

@@ -156,7 +156,8 @@ async fn wait_for_container(client: &Client, job_id: &str) -> Result<ResolvedCon
         let task = find_task(client, job_id).await?;
         let status = task.status.clone().unwrap_or_default();
         let message = if status.err.is_empty() { status.message } else { status.err };
-        let is_stuck = task.state() < TaskState::Assigned && started_at.elapsed() > SCHEDULING_TIMEOUT;
+        let is_stuck =
+            task.state() < TaskState::Assigned && started_at.elapsed() > SCHEDULING_TIMEOUT;
         if task.is_terminal() || is_stuck {
             bail!("failed to start the task: {message}");
         }

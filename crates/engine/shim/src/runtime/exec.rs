@@ -96,7 +96,8 @@ pub fn spawn(
     kind: ExecKind<'_>,
     options: Option<StreamOptions>,
 ) -> Result<SpawnedExec, Failure> {
-    let is_reaper = matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
+    let is_reaper =
+        matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
 
     let terminal_size = options.and_then(|options| options.terminal);
     if terminal_size.is_some() {

@@ -121,7 +121,10 @@ impl Fixture {
     /// Opens a session from the node's real address.
     async fn register(&self, node: &str, description: NodeDescription) -> Result<Agent, Status> {
         let (.., address) = NODES.iter().find(|entry| entry.0 == node).unwrap();
-        let mut request = request_from(node, SessionRequest { description: Some(description), ..SessionRequest::default() });
+        let mut request = request_from(
+            node,
+            SessionRequest { description: Some(description), ..SessionRequest::default() },
+        );
         let remote_addr = Some(format!("{address}:40000").parse().unwrap());
         request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
         let mut messages = self.leader.dispatcher.session(request).await?.into_inner();

@@ -29,7 +29,10 @@ async fn registration_returns_cluster_information() {
         data_path_addr: "10.1.1.2".into(),
         ..Default::default()
     };
-    let request = request_from("a", SessionRequest { description: Some(description.clone()), ..SessionRequest::default() });
+    let request = request_from(
+        "a",
+        SessionRequest { description: Some(description.clone()), ..SessionRequest::default() },
+    );
     let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
     let first = messages.next().await.unwrap().unwrap();
     assert_eq!(first.managers.len(), 1);
@@ -310,7 +313,10 @@ async fn heartbeat_updates_host_routes_and_mtu() {
         data_path_mtu: 1500,
         ..NodeDescription::default()
     };
-    let request = request_from("a", SessionRequest { description: Some(description.clone()), ..SessionRequest::default() });
+    let request = request_from(
+        "a",
+        SessionRequest { description: Some(description.clone()), ..SessionRequest::default() },
+    );
     let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
     let session_id = messages.next().await.unwrap().unwrap().session_id;
     let stored = || {

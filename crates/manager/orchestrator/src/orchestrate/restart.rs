@@ -199,7 +199,8 @@ pub(crate) fn start_prepared_tasks(
 
             // A task on a lost node may still be running, and is shut down first. If that node is
             // to return instead, this task must never have been started.
-            let follows_lost_task = tasks[..index].iter().any(|t| is_live(t) && is_node_lost(pass, t));
+            let follows_lost_task =
+                tasks[..index].iter().any(|t| is_live(t) && is_node_lost(pass, t));
             if follows_lost_task && !service.is_global() {
                 continue;
             }

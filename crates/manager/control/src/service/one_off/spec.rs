@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     Annotations, ContainerSpec, HealthConfig, HostAccess, Mount, Placement, ReplicatedJobMode,
-    RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState, Userns, mount,
-    one_off, service_spec, stack,
+    RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState, Userns,
+    mount, one_off, service_spec, stack,
 };
 use swarm_raft_store::View;
 use swarm_rpc::RunOneOffRequest;
@@ -88,7 +88,8 @@ fn debug(
         && (TaskState::Starting..=TaskState::Running).contains(&task.state())
         && view.node_of(task).is_some_and(|node| node.is_ready());
     if is_running && !request.debug_copy {
-        let note = format!("sharing the processes and network of {name}; its files are in /proc/1/root");
+        let note =
+            format!("sharing the processes and network of {name}; its files are in /proc/1/root");
         return (join_task(source, task, &request.debug_image), note);
     }
 

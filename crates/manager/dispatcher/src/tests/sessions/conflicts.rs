@@ -13,7 +13,10 @@ async fn register(
     remote: &str,
     description: NodeDescription,
 ) -> Result<ReceiverStream<Result<SessionMessage, Status>>, Status> {
-    let mut request = request_from(node, SessionRequest { description: Some(description), ..SessionRequest::default() });
+    let mut request = request_from(
+        node,
+        SessionRequest { description: Some(description), ..SessionRequest::default() },
+    );
     let remote_addr = Some(format!("{remote}:40000").parse().unwrap());
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
     Ok(leader.dispatcher.session(request).await?.into_inner())

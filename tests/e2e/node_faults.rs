@@ -1,0 +1,76 @@
+//! Partitions, clones, reverted disks and reboots of a worker.
+
+use support::{Cluster, eventually, get};
+
+const ON_WORKER: &str = "--constraint node.role==worker";
+
+fn wait_for_output(cluster: &Cluster, node: &str, line: &str, expected: &str) -> String {
+    eventually(&format!("{line} prints {expected:?}"), || {
+        let outcome = cluster.shell(node, line);
+        let output = format!("{}{}", outcome.stdout, outcome.stderr);
+        if output.contains(expected) { Ok(output) } else { Err(output) }
+    })
+}
+
+fn container_id(cluster: &Cluster, task: &str) -> String {
+    cluster.ctl("m1", &["exec", task, "hostname"]).ok()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.create_idle("db", &format!("{ON_WORKER} --mount type=volume,src=data,dst=/data"));
+    cluster.wait_running("m1", "db", 1);
+    let original = container_id(&cluster, "db.1");
+
+    cluster.lab_command("cut", &["w1"]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl service ps --no-trunc db", "which is down");
+    cluster.lab_command("heal", &[]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl exec db.1 hostname", original.trim());
+
+    cluster.lab_command("snapshot", &["w1"]).ok();
+    cluster.lab_command("fault", &["clone", "w1"]).ok();
+    let diagnosis = wait_for_output(&cluster, "m1", "swarmctl doctor", "is a clone of node w1");
+    assert!(diagnosis.contains(&cluster.address("w1")), "{diagnosis}");
+    assert_eq!(container_id(&cluster, "db.1"), original);
+    cluster.lab_command("heal", &[]).ok();
+
+    // Heartbeats carry the stamps, so wait until the leader has seen a later one.
+    let stamp = || std::fs::read(cluster.state_dir("w1").join("cluster/agent/disk-stamp")).ok();
+    for _ in 0..3 {
+        let before = stamp();
+        eventually("the stamp advances", || {
+            if stamp() == before { Err(format!("{before:?}")) } else { Ok(()) }
+        });
+    }
+    cluster.lab_command("fault", &["revert-disk", "w1"]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "reverted to an older disk");
+    cluster.wait_running("m1", "db", 0);
+
+    cluster.ctl("m1", &["volume", "accept", "data"]).ok();
+    cluster.wait_running("m1", "db", 1);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn rebooted_worker_serves_without_a_manager() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.create_web("web", &format!("{ON_WORKER} --publish 8080:80"));
+    cluster.create_idle("single", &format!("{ON_WORKER} --singleton"));
+    cluster.wait_running("m1", "web", 1);
+    cluster.wait_running("m1", "single", 1);
+    let original = container_id(&cluster, "web.1");
+
+    cluster.lab_command("kill", &["m1"]).ok();
+    cluster.lab().power_off("w1").expect("failed to power off");
+    cluster.lab_command("start", &["w1"]).ok();
+    eventually("the published port responds", || get(&cluster.address("w1"), 8080));
+    let running = cluster.ctl("w1", &["ps", "--format", "{{.Names}}"]).ok();
+    assert!(!running.contains("single"), "{running}");
+
+    cluster.lab_command("start", &["m1"]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl service ps --no-trunc single", "Failed");
+    assert_eq!(container_id(&cluster, "web.1"), original);
+    eventually("the other node reaches the task", || get(&cluster.address("m1"), 8080));
+}
