@@ -24,6 +24,8 @@ pub struct SessionState {
 #[derive(Debug, Clone)]
 pub struct Connection {
     pub channel: Channel,
+    /// Address of the manager, for data that must not share the connection of the heartbeats.
+    pub manager_addr: String,
     /// Session ID assigned by the managers.
     pub session_id: String,
 }

@@ -8,6 +8,7 @@ pub mod connection;
 mod decoded_size;
 mod grpc;
 pub mod peer;
+pub mod reverse;
 pub mod router;
 pub mod rpc_metrics;
 

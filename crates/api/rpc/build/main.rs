@@ -50,6 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ".swarm.v1.BlobChunk",
             ".swarm.v1.EngineChunk",
             ".swarm.v1.VolumeChunk",
+            ".swarm.v1.ReverseChunk",
             ".swarm.v1.ScannerChunk",
             ".swarm.v1.ScanArchiveRequest",
             ".swarm.v1.AssignmentsMessage.shared_changes",

@@ -37,6 +37,7 @@ pub mod node_volumes;
 pub mod operator;
 mod rebalance;
 pub mod redact;
+pub mod reverse;
 mod rpc;
 pub mod secret;
 pub mod secret_config;

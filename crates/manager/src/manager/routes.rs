@@ -13,6 +13,7 @@ use swarm_control::diagnose::DiagnosticsService;
 use swarm_control::image_authorization::ImageAuthorizationService;
 use swarm_control::node_proxy::EngineProxyService;
 use swarm_control::node_volumes::NodeVolumesService;
+use swarm_control::reverse::ReverseService;
 use swarm_control::watch::WatchService;
 use swarm_identity::ca::{NodeCa, RecoveryService};
 use swarm_rpc::attachments_server::AttachmentsServer;
@@ -33,6 +34,7 @@ use swarm_rpc::nodes_server::NodesServer;
 use swarm_rpc::problems_server::ProblemsServer;
 use swarm_rpc::raft_membership_server::RaftMembershipServer;
 use swarm_rpc::raft_server::RaftServer;
+use swarm_rpc::reverse_connections_server::ReverseConnectionsServer;
 use swarm_rpc::scheduling_server::SchedulingServer;
 use swarm_rpc::secrets_server::SecretsServer;
 use swarm_rpc::services_server::ServicesServer;
@@ -60,6 +62,9 @@ const MAX_REQUEST_SIZE: usize = 8 << 20;
 /// Maximum size of a log message, in bytes. Nodes send less than 1 MiB at a time, and several
 /// messages may be buffered for a slow subscriber.
 const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
+
+/// Maximum size of a message of a reverse connection, in bytes. Nodes send at most 64 KiB of data.
+const MAX_REVERSE_CHUNK_SIZE: usize = 128 << 10;
 
 /// Builds the routes for all gRPC services of the manager.
 pub fn routes(inner: &ManagerInner) -> Routes {
@@ -113,6 +118,10 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     services.add_local(raft_server(inner));
     services.add_local(recovery);
     services.add_local(engine_proxy);
+    services.add_local(
+        ReverseConnectionsServer::new(ReverseService::new(inner.replica.store()))
+            .max_decoding_message_size(MAX_REVERSE_CHUNK_SIZE),
+    );
 
     services.add_forwarded(RaftMembershipServer::new(membership));
     services.add_forwarded(ClustersServer::from_arc(control.clone()));

@@ -65,7 +65,7 @@ pub async fn announce(
     local_addr: &str,
 ) -> Result<AnnounceResponse, PeerCallError> {
     let channel = match &target.node_id {
-        Some(node_id) => credentials.peer_channel(&target.addr, node_id)?,
+        Some(node_id) => credentials.direct_channel(&target.addr, node_id)?,
         None => credentials.manager_channel(&target.addr)?,
     };
 

@@ -22,7 +22,7 @@ use swarm_rpc::node_engine_server::NodeEngineServer;
 use swarm_rpc::peer_server::PeerServer;
 use swarm_rpc::volume_data_server::VolumeDataServer;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -39,6 +39,7 @@ use crate::membership::cleanup::clean_up;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
 use crate::server::cluster_port::ClusterPort;
+use crate::server::reverse::ReverseConnections;
 use crate::server::router::Router;
 use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
@@ -225,7 +226,15 @@ impl Member {
             agent.session(),
             cancel.clone(),
         );
-        self.tracker.spawn(port.serve(listener));
+        let (accepted, incoming) = mpsc::channel(1);
+        self.tracker.spawn(port.serve(listener, incoming));
+
+        let reverse = ReverseConnections {
+            credentials: credentials.clone(),
+            session: agent.session(),
+            managers: managers.watch_addresses(),
+        };
+        self.tracker.spawn(cancel.clone().run_until_cancelled_owned(reverse.run(accepted)));
     }
 
     /// Publishes the manager addresses and spawns the tasks that apply session updates and renew

@@ -10,8 +10,12 @@ use tonic::codegen::http::Request;
 
 /// Path prefix of the RPCs that keep a node's session alive.
 const SESSION_PATH_PREFIX: &str = "/swarm.v1.Dispatcher/";
-/// Path of the RPC that carries the data of a volume move.
-const TRANSFER_PATH: &str = "/swarm.v1.VolumeData/Transfer";
+/// Paths of the RPCs that carry bulk data: volume moves and reverse connections.
+const TRANSFER_PATHS: [&str; 3] = [
+    "/swarm.v1.VolumeData/Transfer",
+    "/swarm.v1.ReverseConnections/Dial",
+    "/swarm.v1.ReverseConnections/Accept",
+];
 
 /// Returns the budget owner for a client certificate. On a read-only port every role is read-only.
 pub fn client_caller(client: &ApiClient, is_read_only_port: bool) -> Caller {
@@ -71,9 +75,9 @@ pub fn request_owner<B>(
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
 
-    // A move uses as much CPU time as it can get, which must not throttle the node's other requests
+    // A transfer uses as much CPU time as it can get, which must not throttle the node's other requests
     // and its connections.
-    if request.uri().path() == TRANSFER_PATH {
+    if TRANSFER_PATHS.contains(&request.uri().path()) {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("transfers of {peer}")));
     }
 
@@ -114,6 +118,8 @@ mod tests {
         assert_eq!(owner("", None, "/x"), peer(Tier::Anonymous, "address 10.0.0.9"));
         let heartbeat = owner("w1", worker, "/swarm.v1.Dispatcher/Heartbeat");
         assert_eq!(heartbeat, peer(Tier::Worker, "session of node w1"));
-        assert_eq!(owner("w1", worker, TRANSFER_PATH), peer(Tier::Worker, "transfers of node w1"));
+        for path in TRANSFER_PATHS {
+            assert_eq!(owner("w1", worker, path), peer(Tier::Worker, "transfers of node w1"));
+        }
     }
 }

@@ -2,7 +2,7 @@
 //! yet. Handshakes and anonymous requests run on dedicated threads, so that a flood does not delay
 //! heartbeats or Raft messages.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use futures::future::Either;
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
 use swarm_budget::{Budgets, Caller, Permit, Pool, Tier, address_key};
-use swarm_ca::{Connection, Credentials};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use swarm_ca::{Connection, Credentials, Transport};
+use tokio::io::DuplexStream;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -32,6 +33,9 @@ const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
 /// Keepalive settings. Streams to an unreachable node must fail within seconds.
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
+
+/// Remote address of reverse connections, whose origin is known only from their certificate.
+const REVERSE_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// State shared by all connections on the cluster port.
 pub struct ClusterPort {
@@ -64,20 +68,20 @@ impl ClusterPort {
         }
     }
 
-    /// Serves connections until canceled, then waits for them to drain.
-    pub async fn serve(self, listener: TcpListener) {
+    /// Serves direct and reverse connections until canceled, then waits for them to drain.
+    pub async fn serve(self, listener: TcpListener, mut reverse: mpsc::Receiver<DuplexStream>) {
         let port = Arc::new(self);
         let connections = TaskTracker::new();
         let handshakes =
             port.budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
 
-        while let Some(accepted) = port.cancel.run_until_cancelled(listener.accept()).await {
+        while let Some(accepted) = port.cancel.run_until_cancelled(accept(&listener, &mut reverse)).await {
             match accepted {
-                Ok((tcp, remote)) => {
+                Ok((transport, remote)) => {
                     let Some(permit) = handshakes.acquire(address_key(remote.ip())) else {
                         continue;
                     };
-                    connections.spawn(port.clone().serve_connection(tcp, remote, permit));
+                    connections.spawn(port.clone().serve_connection(transport, remote, permit));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept connection on cluster port");
@@ -93,11 +97,11 @@ impl ClusterPort {
 
     async fn serve_connection(
         self: Arc<Self>,
-        tcp: TcpStream,
+        transport: Box<dyn Transport>,
         remote: SocketAddr,
         permit: Permit<IpAddr>,
     ) {
-        let handshake = self.cancel.run_until_cancelled(self.handshake(tcp, remote, permit));
+        let handshake = self.cancel.run_until_cancelled(self.handshake(transport, remote, permit));
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
@@ -117,15 +121,13 @@ impl ClusterPort {
 
     async fn handshake(
         &self,
-        tcp: TcpStream,
+        transport: Box<dyn Transport>,
         remote: SocketAddr,
         permit: Permit<IpAddr>,
     ) -> Option<LimitedConnection> {
-        let _ = tcp.set_nodelay(true);
-
         let credentials = self.credentials.clone();
         let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
-        let handshake = account.run(async move { Connection::accept(&credentials, tcp).await });
+        let handshake = account.run(async move { Connection::accept(&credentials, transport).await });
 
         // The client retries if its handshake is evicted.
         let connection = match permit.activity.evicted.run_until_cancelled(handshake).await?? {
@@ -169,4 +171,17 @@ impl ClusterPort {
             }
         }
     }
+}
+
+/// Waits for the next direct or reverse connection, and returns it with its remote address.
+async fn accept(
+    listener: &TcpListener,
+    reverse: &mut mpsc::Receiver<DuplexStream>,
+) -> std::io::Result<(Box<dyn Transport>, SocketAddr)> {
+    let (tcp, remote) = tokio::select! {
+        accepted = listener.accept() => accepted?,
+        Some(stream) = reverse.recv() => return Ok((Box::new(stream), REVERSE_ADDR)),
+    };
+    let _ = tcp.set_nodelay(true);
+    Ok((Box::new(tcp), remote))
 }

@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -15,23 +14,24 @@ use tonic::transport::server::Connected;
 
 use crate::clients::ClientConnection;
 use crate::open_connections::OpenConnection;
-use crate::{CaError, Caller, Credentials, identify_caller};
+use crate::{CaError, Caller, Credentials, Transport, identify_caller};
 
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A TLS connection with an identified caller.
 pub struct Connection {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<Box<dyn Transport>>,
     caller: Caller,
     registration: OpenConnection,
 }
 
 impl Connection {
-    /// Performs the server side of the TLS handshake on `tcp`.
-    pub async fn accept(credentials: &Credentials, tcp: TcpStream) -> Result<Self, CaError> {
+    /// Performs the server side of the TLS handshake on `transport`.
+    pub async fn accept(credentials: &Credentials, transport: impl Transport) -> Result<Self, CaError> {
+        let transport: Box<dyn Transport> = Box::new(transport);
         let acceptor = TlsAcceptor::from(credentials.server_tls()?);
-        let stream = match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await {
+        let stream = match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(transport)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(CaError::Handshake(error.to_string())),
             Err(_) => return Err(CaError::Handshake("timed out".into())),

@@ -8,27 +8,23 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use crate::caller::MANAGER_OU;
+use crate::dial::{self, Attempt, Fallback};
 use crate::open_connections::OpenConnections;
 use crate::trust::{TimeCheck, Verifier, provider};
 use crate::{CaError, Caller, Identity};
 
-/// Connect timeout. Longer than a handshake on a slow link, and shorter than an election.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Idle time before a keepalive ping is sent.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a keepalive response, short enough to detect a broken link within seconds.
@@ -40,6 +36,20 @@ pub struct Credentials {
     identity: Arc<ArcSwap<Identity>>,
     open_connections: OpenConnections,
     changes: watch::Sender<()>,
+    fallback: SharedFallback,
+}
+
+type SharedFallback = Arc<Mutex<Option<Arc<dyn Fallback>>>>;
+
+/// Unregisters a [`Fallback`] on drop. A fallback uses the credentials that it is registered with,
+/// so neither would ever be freed otherwise.
+#[must_use]
+pub struct FallbackRegistration(SharedFallback);
+
+impl Drop for FallbackRegistration {
+    fn drop(&mut self) {
+        self.0.lock().take();
+    }
 }
 
 impl Credentials {
@@ -50,6 +60,7 @@ impl Credentials {
             identity,
             open_connections: OpenConnections::default(),
             changes: watch::Sender::new(()),
+            fallback: Arc::default(),
         }
     }
 
@@ -117,9 +128,30 @@ impl Credentials {
         self.channel_with_server_name(addr, MANAGER_OU)
     }
 
-    /// Creates a channel that accepts only the certificate of node `node_id`.
+    /// Creates a channel that accepts only the certificate of node `node_id`. It uses the
+    /// registered [`Fallback`] if `addr` does not lead to that node.
     pub fn peer_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
+        let credentials = self.clone();
+        let fallback = self.fallback.clone();
+        let peer = node_id.to_owned();
+
+        let make_attempt = move || {
+            let current = fallback.lock().clone()?;
+            current.attempt(&peer)
+        };
+        lazy_channel(addr, node_id, move || credentials.client_tls(), make_attempt)
+    }
+
+    /// Like [`Self::peer_channel`], but never uses the fallback. Managers accept connections, so a
+    /// failure to reach one must be reported without delay.
+    pub fn direct_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
         self.channel_with_server_name(addr, node_id)
+    }
+
+    /// Sets the fallback of all peer channels, until the registration is dropped.
+    pub fn register_fallback(&self, fallback: Arc<dyn Fallback>) -> FallbackRegistration {
+        *self.fallback.lock() = Some(fallback);
+        FallbackRegistration(self.fallback.clone())
     }
 
     fn channel_with_server_name(&self, addr: &str, name: &str) -> Result<Channel, CaError> {
@@ -164,6 +196,15 @@ pub(crate) fn connect_lazily(
     name: &str,
     make_tls_config: impl Fn() -> Result<ClientConfig, CaError> + Clone + Send + Sync + 'static,
 ) -> Result<Channel, CaError> {
+    lazy_channel(addr, name, make_tls_config, || None)
+}
+
+fn lazy_channel(
+    addr: &str,
+    name: &str,
+    make_tls_config: impl Fn() -> Result<ClientConfig, CaError> + Send + Sync + 'static,
+    make_fallback: impl Fn() -> Option<Attempt> + Send + Sync + 'static,
+) -> Result<Channel, CaError> {
     let name =
         ServerName::try_from(name.to_owned()).map_err(|e| CaError::malformed("server name", e))?;
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
@@ -177,33 +218,13 @@ pub(crate) fn connect_lazily(
     let connector = service_fn(move |_: Uri| {
         let target = target.clone();
         let name = name.clone();
-        let make_tls_config = make_tls_config.clone();
+        let config = make_tls_config().map_err(io::Error::other);
+        let fallback = make_fallback();
         async move {
-            match timeout(CONNECT_TIMEOUT, connect(&target, name, make_tls_config())).await {
-                Ok(connected) => connected.map(TokioIo::new),
-                Err(_) => Err(timeout_error()),
-            }
+            let stream = dial::connect(&target, name, config?, fallback).await?;
+            Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-fn timeout_error() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::TimedOut,
-        format!("connection timed out after {CONNECT_TIMEOUT:?}"),
-    )
-}
-
-async fn connect(
-    addr: &str,
-    name: ServerName<'static>,
-    tls: Result<ClientConfig, CaError>,
-) -> io::Result<TlsStream<TcpStream>> {
-    let mut config = tls.map_err(io::Error::other)?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-
-    let tcp = TcpStream::connect(addr).await?;
-    tcp.set_nodelay(true)?;
-    TlsConnector::from(Arc::new(config)).connect(name, tcp).await
-}

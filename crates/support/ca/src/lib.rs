@@ -10,6 +10,7 @@ mod caller;
 mod clients;
 mod connection;
 mod credentials;
+mod dial;
 mod digest;
 mod error;
 pub mod http;
@@ -32,7 +33,8 @@ pub use clients::{
     verify_signature,
 };
 pub use connection::Connection;
-pub use credentials::Credentials;
+pub use credentials::{Credentials, FallbackRegistration};
+pub use dial::{Attempt, Fallback, Transport};
 pub use digest::pem_digest;
 pub use error::CaError;
 pub use identity::{CertificateSubject, Identity, StoredIdentity, new_csr};

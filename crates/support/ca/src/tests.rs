@@ -269,3 +269,39 @@ async fn removing_root_closes_only_affected_connections() {
     assert_eq!(former.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     assert_eq!(renewed.read_u8().await.unwrap(), b'?');
 }
+
+/// Returns an attempt that leads to `server`.
+fn attempt_to(server: Credentials) -> Attempt {
+    Box::pin(async move {
+        let (local, remote) = tokio::io::duplex(1 << 16);
+        tokio::spawn(async move {
+            if let Ok(mut connection) = Connection::accept(&server, remote).await {
+                let _ = connection.read_u8().await;
+            }
+        });
+        Ok(Box::new(local) as Box<dyn Transport>)
+    })
+}
+
+#[tokio::test]
+async fn falls_back_if_another_node_has_the_address_and_verifies_both_paths() {
+    let root = root();
+    let other = TestNode::new("w2", NodeRole::Worker).issued_by(&root);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap().to_string();
+    let server = other.clone();
+    tokio::spawn(async move {
+        while let Ok((tcp, _)) = listener.accept().await {
+            let _ = Connection::accept(&server, tcp).await;
+        }
+    });
+
+    let name = ServerName::try_from("w1").unwrap();
+    let tls = manager(&root).client_tls().unwrap();
+    let genuine = Some(attempt_to(worker(&root)));
+    assert!(crate::dial::connect(&addr, name.clone(), tls.clone(), genuine).await.is_ok());
+
+    let redirected = crate::dial::connect(&addr, name, tls, Some(attempt_to(other))).await;
+    let error = redirected.err().unwrap().to_string();
+    assert!(error.contains("; reverse connection: invalid peer certificate"), "{error}");
+}

@@ -108,7 +108,7 @@ impl PeerChannels {
         if channels.len() >= MAX_CHANNELS {
             channels.retain(|(_, class), _| !matches!(class, ChannelClass::User(_)));
         }
-        let channel = self.credentials.peer_channel(&addr, &member.node_id)?;
+        let channel = self.credentials.direct_channel(&addr, &member.node_id)?;
         channels.insert(key, (addr, channel.clone()));
         Ok(channel)
     }

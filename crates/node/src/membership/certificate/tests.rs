@@ -71,7 +71,7 @@ async fn start_cluster(age: Duration) -> Cluster {
     let budgets = swarm_budget::Budgets::with_runtime(tokio::runtime::Handle::current());
     let session = tokio::sync::watch::channel(Default::default()).1;
     let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
-    tokio::spawn(port.serve(listener));
+    tokio::spawn(port.serve(listener, tokio::sync::mpsc::channel(1).1));
     let _serving = cancel.drop_guard();
     Cluster { manager, credentials, root, addr, dir, _serving }
 }
