@@ -5,7 +5,6 @@ pub mod problems;
 mod rpc;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -13,8 +12,8 @@ use swarm_access::managers::quorum::desired_workers;
 use swarm_access::managers::quorum::{check_removal, describe_removal};
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::time::{UnixTime, timestamp, to_std_or};
-use swarm_identity::ca::DEFAULT_CERT_VALIDITY;
+use swarm_api::time::timestamp;
+use swarm_identity::ca::revoke_certificate;
 use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::{MemberState, Transaction, View};
@@ -22,10 +21,6 @@ use swarm_rpc::prelude::*;
 
 use crate::context::ControlContext;
 use crate::filter;
-
-/// A removed node stays revoked until its certificate has certainly expired, plus this margin for
-/// clock skew.
-const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub async fn list(
     context: &ControlContext,
@@ -237,30 +232,6 @@ fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
         node.hostname(),
         first.name()
     )))
-}
-
-/// Revokes the node's certificate and prunes revocations of expired certificates.
-fn revoke_certificate(
-    tx: &mut Transaction,
-    node: &Node,
-    now: std::time::SystemTime,
-) -> Result<(), ApiError> {
-    let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
-    let configured_validity = cluster.spec.as_ref().and_then(|spec| spec.node_cert_expiry.as_ref());
-    let validity = to_std_or(configured_validity, DEFAULT_CERT_VALIDITY);
-    let revoked_until = timestamp(now + validity + REVOCATION_MARGIN);
-
-    let now = UnixTime::from(now);
-    cluster.removed_nodes.retain(|removed| {
-        removed.revoked_until.as_ref().is_none_or(|end| UnixTime::from(end) > now)
-    });
-
-    cluster.removed_nodes.push(RemovedNode {
-        node_id: node.id.clone(),
-        revoked_until: Some(revoked_until),
-        hostname: node.hostname().to_owned(),
-    });
-    Ok(tx.update(cluster)?)
 }
 
 /// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the

@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::{hostname, temporary_token};
 
 pub use recovery::RecoveryService;
+pub use removal::revoke_certificate;
 pub use signer::{Signer, issuing_digest, trusted_roots};
 
 /// Limit of joins, so that a stolen join token cannot fill the managers' stores. The burst allows a
@@ -35,6 +36,7 @@ const MAX_NODES: usize = 10_000;
 
 mod api_port;
 mod recovery;
+mod removal;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -278,6 +280,20 @@ impl node_ca_server::NodeCa for NodeCa {
     ) -> Result<Response<IssueCertificateResponse>, Status> {
         let audit_object = request.extensions().get().cloned().unwrap_or_default();
         Ok(Response::new(self.issue_for_join(request.into_inner(), &audit_object).await?))
+    }
+
+    async fn cancel_join(
+        &self,
+        request: Request<CancelJoinRequest>,
+    ) -> Result<Response<CancelJoinResponse>, Status> {
+        let node_id = calling_node(&request)?;
+        if request.get_ref().node_id != node_id.as_str() {
+            return Err(Status::invalid_argument("a node can cancel only its own join"));
+        }
+
+        let now = self.clock.system_time();
+        self.store.transact(self.clock.now(), |tx| removal::cancel_join(tx, &node_id, now)).await?;
+        Ok(Response::new(CancelJoinResponse {}))
     }
 
     async fn renew_certificate(

@@ -4,9 +4,9 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_api::NodeAvailability;
-use swarm_ca::{CaError, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
+use swarm_ca::{CaError, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
 use swarm_rpc::node_ca_client::NodeCaClient;
-use swarm_rpc::{ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest};
+use swarm_rpc::{CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -79,6 +79,28 @@ pub async fn enroll(
         .map_err(internal_error)?
         .with_received_at(SystemTime::now());
     Ok(Enrollment { identity, manager_addr, data_path_port })
+}
+
+/// Removes the node of a join that has failed with `error` from the cluster, where it would keep
+/// its hostname. Returns `error`, with the remedy if the node remains.
+pub async fn cancel(identity: Identity, managers: &[String], error: Status) -> Status {
+    let request = CancelJoinRequest { node_id: identity.node_id.clone() };
+    let credentials = Credentials::new(identity);
+
+    for manager in managers {
+        let Ok(channel) = credentials.manager_channel(manager) else { continue };
+        let mut client = NodeCaClient::new(channel);
+        if let Ok(Ok(_)) = timeout(ISSUE_TIMEOUT, client.cancel_join(request.clone())).await {
+            return error;
+        }
+    }
+
+    let message = format!(
+        "{}; the cluster still lists this attempt as node {}: remove it with 'swarmctl node rm'",
+        error.message(),
+        request.node_id
+    );
+    Status::new(error.code(), message)
 }
 
 /// Tries each manager in order. A leaderless failure takes precedence over an unreachable manager.

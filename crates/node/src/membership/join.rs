@@ -14,7 +14,7 @@ use tonic::Status;
 use crate::address::node::NodeAddresses;
 use crate::address::{self, interface_addrs};
 use crate::host::{Host, NO_CLUSTER};
-use crate::membership::enrollment::{Enrollment, enroll, with_default_port};
+use crate::membership::enrollment::{self, Enrollment, enroll, with_default_port};
 use crate::membership::member::bind_cluster_port;
 use crate::membership::{Member, Membership};
 use crate::recover::force;
@@ -143,7 +143,11 @@ impl Membership {
             NodeRole::Manager => Some(Mode::Join { manager_addrs: settings.managers.clone() }),
             NodeRole::Worker => None,
         };
-        let member = self.start_member(identity, settings, mode).await?;
+        let managers = settings.managers.clone();
+        let member = match self.start_member(identity.clone(), settings, mode).await {
+            Ok(member) => member,
+            Err(error) => return Err(enrollment::cancel(identity, &managers, error).await),
+        };
         *current_member = Some(member.clone());
 
         // Release the lock first, so that other calls need not wait until the node is ready.

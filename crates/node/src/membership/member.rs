@@ -126,6 +126,9 @@ impl Member {
             && let Err(error) = member.inner.start_manager(mode).await
         {
             member.stop().await;
+            if let Err(error) = crate::network::reset_data_path(member.net()).await {
+                tracing::warn!(%error, "failed to leave the data path");
+            }
             return Err(error);
         }
 

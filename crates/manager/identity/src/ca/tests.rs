@@ -292,3 +292,28 @@ async fn worker_api_certificate_contains_only_verified_names() {
     assert_eq!(issued_names(&worker, "192.0.2.1").await, "localhost");
     assert_eq!(issued_names(&manager, "192.0.2.1").await, names.trim_end_matches(" *.x"));
 }
+
+#[tokio::test]
+async fn only_node_that_never_registered_can_cancel_its_join() {
+    let swarm = swarm().await;
+    let cancel = |node_id: String| {
+        let mut request = Request::new(CancelJoinRequest { node_id: node_id.clone() });
+        let caller = Caller::Node { node_id, role: NodeRole::Worker, cluster_id: "c1".into() };
+        request.extensions_mut().insert(caller);
+        swarm.ca.cancel_join(request)
+    };
+
+    let failed = swarm.join(&csr(), &swarm.worker_token).await.unwrap().node_id;
+    cancel(failed.clone()).await.unwrap();
+    assert_eq!(swarm.store.view().count::<Node>(), 0);
+    assert!(is_removed(&swarm.store.view(), Id::new(&failed)));
+
+    let joined = swarm.join(&csr(), &swarm.worker_token).await.unwrap().node_id;
+    let mut node = swarm.store.view().get::<Node>(Id::new(&joined)).cloned().unwrap();
+    assert!(!node.status.as_ref().unwrap().hostname_conflict);
+    node.description.as_mut().unwrap().engine = Some(EngineDescription::default());
+    swarm.store.transact(UnixTime::EPOCH, |tx| tx.update(node.clone())).await.unwrap();
+
+    let error = cancel(joined).await.unwrap_err();
+    assert!(error.message().ends_with("has already joined"), "{error}");
+}
