@@ -1,6 +1,8 @@
-//! `swarmctl lab`: `up` creates a cluster and `down` removes it completely.
+//! `swarmctl lab`: `up` creates a cluster, `fault` breaks it, and `down` removes it completely.
 
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use support::{Cluster, Outcome};
 
@@ -50,4 +52,40 @@ fn up_creates_cluster_and_down_cleans_up() {
     cluster.lab_command("down", &[]).ok();
     let remaining = lab_artifacts(&root);
     assert!(!remaining.contains(&root), "{remaining}");
+}
+
+#[test]
+#[ignore = "needs root, iptables"]
+fn faults_change_delay_clock_and_disk_until_healed() {
+    let cluster = Cluster::with_network(1, 1, &["--disk-size", "256", "--no-cluster"]);
+    let lab = |line: &str| cluster.shell("m1", &format!("swarmctl lab {line}")).ok();
+
+    // A TCP handshake takes one round trip. Only the lower bound is certain on a busy machine.
+    lab("fault delay w1 150");
+    let listener = cluster.lab().run_in_netns("w1", || TcpListener::bind("0.0.0.0:7000"));
+    let _listener = listener.unwrap().unwrap();
+    let start = Instant::now();
+    let address = format!("{}:7000", cluster.address("w1"));
+    cluster.lab().run_in_netns("m1", || TcpStream::connect(&address)).unwrap().unwrap();
+    assert!(start.elapsed() >= Duration::from_millis(300));
+
+    lab("fault clock m1 -31622400");
+    let created = cluster.shell("m1", "swarmctl volume create v >/dev/null; date +%Y").ok();
+    let time = cluster.ctl("m1", &["volume", "inspect", "--format", "{{.CreatedAt}}", "v"]).ok();
+    assert!(time[..4] < created[..], "{time}");
+
+    let state = cluster.state_dir("w1");
+    lab("snapshot w1");
+    std::fs::write(state.join("later"), "").unwrap();
+    lab("fault revert-disk w1");
+    assert!(!state.join("later").exists());
+
+    let write = || std::fs::write(state.join("data"), vec![0; 16 << 20]);
+    lab("fault full-disk w1");
+    assert!(write().is_err());
+    assert_eq!(lab("fault").lines().count(), 4);
+
+    lab("heal");
+    write().unwrap();
+    assert_eq!(lab("fault"), "");
 }

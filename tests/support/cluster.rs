@@ -37,6 +37,8 @@ struct Options<'a> {
     daemon_flags: &'a str,
     /// Directory with binaries to use instead of the current build.
     bin_dir: Option<&'a Path>,
+    /// Additional flags of `lab up`.
+    lab_flags: &'a [&'a str],
 }
 
 impl Cluster {
@@ -57,6 +59,13 @@ impl Cluster {
     pub fn with_binaries(managers: u8, workers: u8, bin_dir: &Path) -> Self {
         let bin_dir = Some(bin_dir);
         let cluster = Self::start(&Options { managers, workers, bin_dir, ..Options::default() });
+        cluster.load_busybox("m1");
+        cluster
+    }
+
+    /// Like [`Self::with_busybox`], with additional flags of `lab up`, such as `--topology`.
+    pub fn with_network(managers: u8, workers: u8, lab_flags: &[&str]) -> Self {
+        let cluster = Self::start(&Options { managers, workers, lab_flags, ..Options::default() });
         cluster.load_busybox("m1");
         cluster
     }
@@ -82,6 +91,7 @@ impl Cluster {
         up.args(["lab", "up", "--name", &name]).env("SWARM_LAB_ROOT", root.path());
         up.args(["--managers", &options.managers.to_string()]);
         up.args(["--workers", &options.workers.to_string()]);
+        up.args(options.lab_flags);
         if options.no_cluster {
             up.arg("--no-cluster");
         }
@@ -146,10 +156,14 @@ impl Cluster {
         &self.lab
     }
 
-    /// Returns the IP address of a node.
+    /// Returns the IP address at which tests reach a node.
     pub fn address(&self, node: &str) -> String {
-        let host = self.lab.hosts().iter().find(|h| h.name == node);
-        host.unwrap_or_else(|| panic!("no node {node}")).address.to_string()
+        self.lab.address(node).expect("node should exist in the lab").to_string()
+    }
+
+    /// Changes the public address of a node while its daemon runs, and returns the new one.
+    pub fn renumber(&mut self, node: &str) -> String {
+        self.lab.renumber(node).expect("failed to change host address").to_string()
     }
 
     /// Kills a node's daemon and assigns its host a new address, which is returned. The caller must

@@ -33,6 +33,38 @@ pub(crate) fn create(path: &str) -> Option<PathBuf> {
     }
 }
 
+/// Limits the cgroup at the relative `path`, which contains the process `pid`, to `iops` writes per
+/// second on `device` (`MAJOR:MINOR`). `None` removes the limit.
+pub(crate) fn limit_writes(
+    path: &str,
+    pid: i32,
+    device: &str,
+    iops: Option<u32>,
+) -> Result<(), LabError> {
+    let write = |file: PathBuf, text: &str| {
+        std::fs::write(&file, text).map_err(LabError::with_path("write", &file))
+    };
+    let mount = Path::new(CGROUP_ROOT);
+
+    // On cgroup v1, the process is not in this hierarchy yet.
+    if !mount.join("cgroup.controllers").exists() {
+        let dir = mount.join("blkio").join(path);
+        std::fs::create_dir_all(&dir).map_err(LabError::with_path("create", &dir))?;
+        write(dir.join("cgroup.procs"), &pid.to_string())?;
+
+        let limit = format!("{device} {}", iops.unwrap_or(0));
+        return write(dir.join("blkio.throttle.write_iops_device"), &limit);
+    }
+
+    let mut dir = mount.to_owned();
+    for name in path.split('/') {
+        write(dir.join("cgroup.subtree_control"), "+io")?;
+        dir.push(name);
+    }
+    let limit = iops.map_or_else(|| "max".to_owned(), |iops| iops.to_string());
+    write(dir.join("io.max"), &format!("{device} wiops={limit}"))
+}
+
 /// Returns the hierarchy used for process tracking. Prefers the unified hierarchy, which processes
 /// do not leave accidentally.
 fn tracking_root() -> Option<PathBuf> {

@@ -13,14 +13,12 @@ use nix::sys::signal::Signal;
 
 use crate::cgroup;
 use crate::error::LabError;
+use crate::fault::clock;
 use crate::host;
 use crate::layout::{HOST_RUN_DIR, Layout, MAX_SOCKET_PATH, SOCKET_FILE};
 use crate::process::{self, wait_until};
 use crate::record::{HostRecord, LabRecord};
 use crate::tool::spawn_error;
-
-/// Cluster management port.
-const MANAGEMENT_PORT: u16 = 2377;
 
 /// Timeouts for daemon startup, exit after SIGTERM, and exit after SIGKILL.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -118,6 +116,8 @@ pub(crate) fn start(
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(stderr);
+    clock::preload(layout, name, &mut command);
+
     let status = command.status().map_err(|error| spawn_error(&command, error))?;
     if !status.success() {
         return Err(exit_error(layout, name));
@@ -138,8 +138,6 @@ fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
     let options = [
         ("--run-dir", HOST_RUN_DIR.to_owned()),
         ("--plugin-dir", format!("{HOST_RUN_DIR}/plugins")),
-        ("--listen-addr", format!("{}:{MANAGEMENT_PORT}", host.address)),
-        ("--advertise-addr", host.address.to_string()),
         ("--host", format!("unix://{HOST_RUN_DIR}/{SOCKET_FILE}")),
         ("--hostname", host.name.clone()),
         ("--cgroup-parent", layout.host_cgroup(&host.name)),
@@ -221,7 +219,7 @@ fn open_log(path: &Path) -> Result<File, LabError> {
         .map_err(LabError::with_path("open", path))
 }
 
-fn remove_if_exists(path: &Path) -> Result<(), LabError> {
+pub(crate) fn remove_if_exists(path: &Path) -> Result<(), LabError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(LabError::with_path("remove", path)(error))

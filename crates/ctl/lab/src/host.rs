@@ -15,8 +15,9 @@ use nix::mount::{MntFlags, umount2};
 use crate::error::LabError;
 use crate::layout::{HOST_RUN_DIR, Layout, NAMESPACES};
 use crate::mounts::is_pinned_namespace;
-use crate::process::{ProcessFilter, kill_matching};
-use crate::record::HostRecord;
+use crate::process::{ProcessFilter, find_matching, kill_matching};
+use crate::record::{HostRecord, LabRecord};
+use crate::subnet::stable_hash;
 use crate::tool::run;
 
 /// Timeout for killing the processes of a partially created host.
@@ -29,7 +30,7 @@ mount -n -t tmpfs -o mode=755 lab-run /run
 umount -n -l -a -t nsfs 2>/dev/null || true
 mkdir -p /run/lock "$3"
 mount -n --bind "$2/run" "$3"
-for file in hosts hostname resolv.conf; do
+for file in hosts hostname machine-id resolv.conf; do
     [ ! -e "/etc/$file" ] || mount -n --bind "$2/etc/$file" "/etc/$file"
 done
 echo "$1" > /proc/sys/kernel/hostname
@@ -49,7 +50,7 @@ pub(crate) fn is_up(layout: &Layout, host: &str) -> bool {
 pub(crate) fn write_files(
     layout: &Layout,
     host: &HostRecord,
-    hosts: &[HostRecord],
+    record: &LabRecord,
 ) -> Result<(), LabError> {
     let name = host.name.as_str();
     let etc = layout.etc_dir(name);
@@ -58,7 +59,7 @@ pub(crate) fn write_files(
     }
 
     let files = [
-        ("hosts", Layout::hosts_file(hosts)),
+        ("hosts", hosts_file(record)),
         ("hostname", format!("{name}\n")),
         ("resolv.conf", RESOLV_CONF.to_owned()),
     ];
@@ -66,7 +67,31 @@ pub(crate) fn write_files(
         let path = etc.join(file);
         fs::write(&path, contents).map_err(LabError::with_path("write", &path))?;
     }
+
+    // The user may have edited these, and a clone has those of its source.
+    let machine_id = format!("{:032x}\n", stable_hash(&etc.to_string_lossy()));
+    let initial = [(etc.join("machine-id"), machine_id), (layout.config_path(name), String::new())];
+    for (path, contents) in initial {
+        if !path.exists() {
+            fs::write(&path, contents).map_err(LabError::with_path("write", &path))?;
+        }
+    }
     Ok(())
+}
+
+/// Generates an `/etc/hosts` file with an entry for every host.
+fn hosts_file(record: &LabRecord) -> String {
+    let mut text = "127.0.0.1 localhost\n".to_owned();
+    for host in &record.hosts {
+        text += &format!("{} {}\n", record.lab_address(host), host.name);
+    }
+    text
+}
+
+/// Returns the PIDs of the host's processes, including those of its containers.
+pub(crate) fn processes(layout: &Layout, host: &str) -> Vec<i32> {
+    let pins = NAMESPACES.map(|kind| layout.namespace_pin(host, kind));
+    find_matching(&ProcessFilter::new(&layout.host_cgroup(host), &pins))
 }
 
 /// Creates and configures the host's namespaces, after cleaning up any previous incomplete attempt.
@@ -118,7 +143,7 @@ pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
     // Lab hosts share /etc with the machine, whose daemon configuration does not apply to them.
-    command.env("SWARMD_CONFIG", "/dev/null");
+    command.env("SWARMD_CONFIG", layout.config_path(host));
     command
 }
 

@@ -2,7 +2,7 @@
 //! concurrently.
 
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use crate::cgroup;
 use crate::daemon;
 use crate::error::LabError;
+use crate::fault::{Fault, FaultKind, disk};
 use crate::host;
 use crate::layout::Layout;
 use crate::lock::{self, LockGuard};
@@ -40,6 +41,8 @@ pub enum HostState {
 pub struct HostStatus {
     /// Name, role and address.
     pub host: HostRecord,
+    /// Address at which the machine reaches the host.
+    pub address: IpAddr,
     /// Daemon state.
     pub state: HostState,
     /// Whether the host's link is down.
@@ -49,8 +52,8 @@ pub struct HostStatus {
 /// Handle to a lab. Holds no open files.
 #[derive(Debug, Clone)]
 pub struct Lab {
-    layout: Layout,
-    record: LabRecord,
+    pub(crate) layout: Layout,
+    pub(crate) record: LabRecord,
 }
 
 impl Lab {
@@ -78,6 +81,36 @@ impl Lab {
         subnet::machine_address(&self.record.subnet)
     }
 
+    /// Returns the machine's IPv6 address, which it has if any host has one.
+    pub fn machine_ipv6_address(&self) -> Ipv6Addr {
+        subnet::to_ipv6(self.machine_address())
+    }
+
+    /// Returns the address at which the machine reaches a host, even behind a router.
+    pub fn address(&self, host: &str) -> Result<IpAddr, LabError> {
+        Ok(self.record.lab_address(self.record.host(host)?))
+    }
+
+    /// Returns the source address that hosts at other sites see.
+    pub fn public_address(&self, host: &str) -> Result<IpAddr, LabError> {
+        Ok(self.record.public_address(self.record.host(host)?))
+    }
+
+    /// Returns the address of a host's interface.
+    pub fn local_address(&self, host: &str) -> Result<IpAddr, LabError> {
+        Ok(self.record.local_address(self.record.host(host)?))
+    }
+
+    /// Returns a host's IPv6 address, if it has one.
+    pub fn ipv6_address(&self, host: &str) -> Result<Option<Ipv6Addr>, LabError> {
+        Ok(self.record.ipv6_address(self.record.host(host)?))
+    }
+
+    /// Returns the path to a host's configuration file, which is initially empty.
+    pub fn config_path(&self, host: &str) -> Result<PathBuf, LabError> {
+        Ok(self.layout.config_path(&self.record.host(host)?.name))
+    }
+
     /// Returns the configured hosts in creation order.
     pub fn hosts(&self) -> &[HostRecord] {
         &self.record.hosts
@@ -91,8 +124,10 @@ impl Lab {
             Default::default()
         };
 
-        let statuses = self.record.hosts.iter().map(|host| HostStatus {
+        let clone = self.record.clone_host.iter().filter(|host| host::is_up(&self.layout, &host.name));
+        let statuses = self.record.hosts.iter().chain(clone).map(|host| HostStatus {
             host: host.clone(),
+            address: self.record.lab_address(host),
             state: self.host_state(&host.name),
             is_link_down: !connected.contains(&host.name),
         });
@@ -164,26 +199,54 @@ impl Lab {
         });
 
         for host in &self.record.hosts {
-            host::write_files(&self.layout, host, &self.record.hosts)?;
-            if !host::is_up(&self.layout, &host.name) {
-                host::create(&self.layout, &host.name)?;
-                network::connect(&self.layout, host, &self.record.subnet)?;
-                host::mark_ready(&self.layout, &host.name)?;
-            }
+            self.create_host(host)?;
             progress(ProgressEvent::HostUp {
                 host: host.name.clone(),
-                address: host.address.to_string(),
+                address: self.record.lab_address(host).to_string(),
             });
         }
 
         network::wait_forwarding(&self.layout)?;
-        network::reserve_neighbors(&self.layout, &self.record.hosts)?;
+        network::reserve_neighbors(&self.layout, &self.record)?;
+        self.refresh_link_faults()?;
 
         for host in &self.record.hosts {
             let pid = self.start_locked(host)?;
             progress(ProgressEvent::DaemonStarted { host: host.name.clone(), pid });
         }
         Ok(())
+    }
+
+    /// Creates a host if it is down, and starts its daemon if it is stopped.
+    pub(crate) fn boot(&self, host: &str) -> Result<(), LabError> {
+        let host = self.record.host(host)?;
+        let _guard = self.lock(&|_| ())?;
+
+        self.create_host(host)?;
+        network::wait_forwarding(&self.layout)?;
+        self.start_locked(host).map(drop)
+    }
+
+    /// Creates and connects the namespaces of a host that is down. The caller must hold the lab
+    /// lock.
+    fn create_host(&self, host: &HostRecord) -> Result<(), LabError> {
+        self.create_disk(host)?;
+        if host::is_up(&self.layout, &host.name) {
+            return Ok(());
+        }
+
+        host::create(&self.layout, &host.name)?;
+        network::interface::connect(&self.layout, &self.record, host)?;
+        host::mark_ready(&self.layout, &host.name)
+    }
+
+    /// Creates a host's files, and mounts its disk if it is separate.
+    pub(crate) fn create_disk(&self, host: &HostRecord) -> Result<(), LabError> {
+        host::write_files(&self.layout, host, &self.record)?;
+        match self.record.disk_size_mib {
+            Some(size_mib) => disk::mount(&self.layout, &host.name, size_mib),
+            None => Ok(()),
+        }
     }
 
     /// Starts the daemon unless it is running, and returns its PID. The caller must hold the lab
@@ -235,11 +298,9 @@ impl Lab {
         daemon::wait_ready(&self.layout, &self.record.host(host)?.name, timeout)
     }
 
-    /// Assigns a new address in the lab subnet to a host. Takes effect for the daemon on its next
-    /// start.
+    /// Assigns a new address in the lab subnet to a host, without restarting its daemon. If the host
+    /// is behind a router, the router gets the address and forgets its connections.
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
-        let (_, guard) = self.lock_host(host)?;
-
         let net = self.record.subnet;
         let valid_range = subnet::host_range(&net);
         let owner = self.record.hosts.iter().find(|other| other.address == address);
@@ -256,20 +317,59 @@ impl Lab {
             return Err(LabError::Invalid(message));
         }
 
+        self.change_addresses(host, |entry| entry.address = address)
+    }
+
+    /// Assigns an unused public address to a host, like [`Lab::set_address`], and returns it.
+    pub fn renumber(&mut self, host: &str) -> Result<IpAddr, LabError> {
+        let owner = self.record.address_owner(self.record.host(host)?).clone();
+        let valid_range = subnet::host_range(&self.record.subnet);
+        let candidates = self.record.subnet.hosts().filter(|address| valid_range.contains(address));
+        let used: Vec<Ipv4Addr> = self.hosts().iter().map(|host| host.address).collect();
+
+        self.set_address(&owner.name, next_unused(candidates, &used, owner.address)?)?;
+        self.public_address(host)
+    }
+
+    /// Assigns an unused private address to a host behind a router, and returns it.
+    pub fn renumber_private(&mut self, host: &str) -> Result<IpAddr, LabError> {
+        let entry = self.record.host(host)?;
+        let (Some(index), Some(current)) = (self.record.router_of(entry), entry.private_address)
+        else {
+            return Err(LabError::Invalid(format!("host {host} has no private address")));
+        };
+
+        let candidates = subnet::private_addresses(self.record.private_subnet(index));
+        let used: Vec<_> = self.hosts().iter().filter_map(|host| host.private_address).collect();
+        let address = next_unused(candidates, &used, current)?;
+
+        self.change_addresses(host, |entry| entry.private_address = Some(address))?;
+        Ok(address.into())
+    }
+
+    /// Changes the record of a host, and applies the result to the host and its router.
+    fn change_addresses(
+        &mut self,
+        host: &str,
+        change: impl Fn(&mut HostRecord),
+    ) -> Result<(), LabError> {
+        let (_, _guard) = self.lock_host(host)?;
+
         let mut record = self.record.clone();
-        for entry in record.hosts.iter_mut().filter(|entry| entry.name == host) {
-            network::set_address(&self.layout, entry, address, &net)?;
-            entry.address = address;
+        record.hosts.iter_mut().filter(|entry| entry.name == host).for_each(change);
+
+        network::interface::readdress(&self.layout, &self.record, &record, host)?;
+        if let Some(index) = record.router_of(record.host(host)?) {
+            network::router::create(&self.layout, &record, index)?;
         }
         record.save(&self.layout.dir)?;
         self.record = record;
 
         // Every host lists the address in its `/etc/hosts`.
         for host in &self.record.hosts {
-            host::write_files(&self.layout, host, &self.record.hosts)?;
+            host::write_files(&self.layout, host, &self.record)?;
         }
-        drop(guard);
-        Ok(())
+        self.refresh_link_faults()
     }
 
     /// Disables a host's network link. The control socket remains accessible.
@@ -289,9 +389,16 @@ impl Lab {
     /// hosts form an additional group. Replaces any existing partition. All hosts remain reachable
     /// from the machine.
     pub fn partition(&self, groups: &[Vec<String>]) -> Result<(), LabError> {
-        let groups = self.with_unlisted_group(groups)?;
-        let _guard = self.lock_network()?;
-        network::set_partition(&self.layout, &groups)
+        let mut groups = self.with_unlisted_group(groups)?;
+        drop(self.lock_network()?);
+        self.heal(|fault| fault.kind == FaultKind::Partition)?;
+
+        // Separating each of the other groups from all hosts also isolates the last one.
+        groups.pop();
+        for hosts in groups {
+            self.inject(&Fault { kind: FaultKind::Partition, hosts })?;
+        }
+        Ok(())
     }
 
     /// Validates the groups of a partition and adds a group for all unlisted hosts.
@@ -321,10 +428,11 @@ impl Lab {
         Ok(groups)
     }
 
-    /// Removes any partition and re-enables all links.
+    /// Heals all faults and re-enables all links.
     pub fn heal_all(&self) -> Result<(), LabError> {
+        self.heal(|_| true)?;
+
         let _guard = self.lock_network()?;
-        network::set_partition(&self.layout, &[])?;
         for host in &self.record.hosts {
             network::set_link_up(&self.layout, &host.name, true)?;
         }
@@ -379,7 +487,7 @@ impl Lab {
         lock::lock_lab(&self.layout, &self.record.name, progress)?.ok_or_else(|| self.not_found())
     }
 
-    fn not_found(&self) -> LabError {
+    pub(crate) fn not_found(&self) -> LabError {
         LabError::NoSuchLab(self.record.name.clone())
     }
 
@@ -411,6 +519,19 @@ impl Lab {
     }
 }
 
+/// Returns the first unused candidate after `current`, wrapping around. Repeated changes therefore
+/// do not return to the previous address.
+fn next_unused(
+    candidates: impl Iterator<Item = Ipv4Addr>,
+    used: &[Ipv4Addr],
+    current: Ipv4Addr,
+) -> Result<Ipv4Addr, LabError> {
+    let unused = candidates.filter(|address| !used.contains(address));
+    unused
+        .min_by_key(|address| (*address < current, *address))
+        .ok_or_else(|| LabError::Invalid("the subnet has no unused address".into()))
+}
+
 /// Returns the `SWARM_HOST` value for use inside a host.
 fn local_socket_url() -> String {
     format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET_FILE)
@@ -436,7 +557,7 @@ pub(crate) fn create_network(layout: &Layout, record: &LabRecord) -> Result<(), 
         }
     }
 
-    network::create(layout, &record.subnet)
+    network::create(layout, record)
 }
 
 #[cfg(test)]

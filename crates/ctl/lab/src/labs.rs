@@ -12,6 +12,7 @@ use crate::network;
 use crate::progress::ProgressCallback;
 use crate::record::{LabRecord, RECORD_FILE, validate_name};
 use crate::removal;
+use crate::site::Site;
 use crate::subnet;
 
 /// Environment variable that overrides the lab root directory.
@@ -37,6 +38,32 @@ pub struct LabOptions {
     pub swarmd: PathBuf,
     /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
+    /// Absolute path to the `swarmctl` binary, which delays packets for the `delay` fault.
+    pub swarmctl: PathBuf,
+    /// The hosts that are not directly on the lab subnet with only an IPv4 address.
+    pub sites: Vec<Site>,
+    /// Size of a separate disk for each host. By default, hosts use the machine's disk.
+    pub disk_size_mib: Option<u32>,
+}
+
+impl LabOptions {
+    /// Adds the hosts and sites that `record` does not have yet.
+    fn extend(&self, record: &mut LabRecord) -> Result<(), LabError> {
+        record.swarmd.clone_from(&self.swarmd);
+        record.swarmctl.clone_from(&self.swarmctl);
+        record.arguments.clone_from(&self.arguments);
+
+        let existing_hosts = record.hosts.len();
+        if existing_hosts == 0 {
+            record.disk_size_mib = self.disk_size_mib;
+        } else if self.disk_size_mib.is_some() && self.disk_size_mib != record.disk_size_mib {
+            let message = "cannot change the disks of existing hosts: remove the lab first";
+            return Err(LabError::Invalid(message.into()));
+        }
+
+        record.add_hosts_up_to(self.managers, self.workers)?;
+        record.add_sites(&self.sites, existing_hosts)
+    }
 }
 
 /// Collection of labs under a root directory.
@@ -108,9 +135,7 @@ impl Labs {
     /// Applies `options` to the record of an existing lab.
     fn extend_record(layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
         let mut record = LabRecord::load(&layout.dir)?;
-        record.swarmd.clone_from(&options.swarmd);
-        record.arguments.clone_from(&options.arguments);
-        record.add_hosts_up_to(options.managers, options.workers)?;
+        options.extend(&mut record)?;
 
         daemon::validate(&record, layout)?;
         record.save(&layout.dir)?;
@@ -123,8 +148,7 @@ impl Labs {
         let placeholder = std::net::Ipv4Addr::UNSPECIFIED.into();
         let mut record =
             LabRecord::new(&options.name, placeholder, &options.swarmd, &options.arguments);
-        let validation = record
-            .add_hosts_up_to(options.managers, options.workers)
+        let validation = options.extend(&mut record)
             .and_then(|()| daemon::validate(&record, layout));
         if let Err(error) = validation {
             // Best-effort cleanup of the empty directory.
@@ -135,11 +159,10 @@ impl Labs {
         // A lab under another root can see that a subnet is taken only in the machine's routing
         // table, so the lock is held until the network exists.
         let _guard = lock::acquire(Path::new(SUBNET_LOCK_PATH), || ())?;
-        record.subnet = self.free_subnet(layout)?;
+        let subnet = self.free_subnet(layout)?;
 
-        // Add the hosts again, now with addresses in the real subnet.
-        record.hosts.clear();
-        record.add_hosts_up_to(options.managers, options.workers)?;
+        let mut record = LabRecord::new(&options.name, subnet, &options.swarmd, &options.arguments);
+        options.extend(&mut record)?;
         record.save(&layout.dir)?;
 
         crate::lab::create_network(layout, &record)?;

@@ -5,7 +5,6 @@
 use std::path::{Path, PathBuf};
 
 use crate::cgroup;
-use crate::record::HostRecord;
 use crate::subnet::stable_hash;
 
 /// Runtime directory of `swarmd` inside a host. Kept short because socket paths are limited to 107
@@ -77,6 +76,11 @@ impl Layout {
         self.pin_dir().join("switch.net")
     }
 
+    /// Returns the pin for the network namespace of the router of the site at `index`.
+    pub(crate) fn router_pin(&self, index: usize) -> PathBuf {
+        self.pin_dir().join(format!("site{index}.net"))
+    }
+
     /// Returns the pin for a host namespace of type `kind`.
     pub(crate) fn namespace_pin(&self, host: &str, kind: &str) -> PathBuf {
         self.pin_dir().join(format!("{host}.{kind}"))
@@ -102,8 +106,7 @@ impl Layout {
         self.host_dir(host).join("run")
     }
 
-    /// Returns the directory with the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`
-    /// overrides.
+    /// Returns the directory with the files that replace those in the machine's `/etc`.
     pub(crate) fn etc_dir(&self, host: &str) -> PathBuf {
         self.host_dir(host).join("etc")
     }
@@ -128,10 +131,9 @@ impl Layout {
         self.host_dir(host).join("swarmd.pid")
     }
 
-    /// Generates an `/etc/hosts` file with an entry for every host.
-    pub(crate) fn hosts_file(hosts: &[HostRecord]) -> String {
-        let lines = hosts.iter().map(|host| format!("{} {}\n", host.address, host.name));
-        std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(lines).collect()
+    /// Returns the daemon's configuration file.
+    pub(crate) fn config_path(&self, host: &str) -> PathBuf {
+        self.etc_dir(host).join("config.toml")
     }
 }
 

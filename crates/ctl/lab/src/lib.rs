@@ -3,7 +3,8 @@
 //! bridge.
 //!
 //! A lab only starts `swarmd` on each host. Callers form a cluster (`init`, `join`) through the
-//! hosts' control sockets. `swarmd` contains no lab-specific code. All functions are blocking.
+//! hosts' control sockets. `swarmd` contains no lab-specific code, and detects its addresses as
+//! on a real host. All functions are blocking.
 //!
 //! All resources are either named after the lab or stored in its directory, where namespaces are
 //! also pinned to files. Later commands can therefore locate them, even after a crash. Outside its
@@ -15,7 +16,9 @@
 //! - `layout`: paths and names of lab resources (no I/O).
 //! - `record`: persistent lab configuration.
 //! - `subnet`: address allocation (no I/O).
-//! - `network`: bridge, host links and partitions.
+//! - `site`: topologies (no I/O).
+//! - `network`: bridges, routers and host links.
+//! - `fault`: the catalog of faults.
 //! - `host`: host namespaces.
 //! - `daemon`: the `swarmd` process on a host.
 //! - `removal`: teardown of a lab in any state.
@@ -25,6 +28,7 @@
 mod cgroup;
 mod daemon;
 mod error;
+mod fault;
 mod host;
 mod lab;
 mod labs;
@@ -36,12 +40,16 @@ mod process;
 mod progress;
 mod record;
 mod removal;
+mod site;
 mod subnet;
 mod tool;
 
 pub use error::LabError;
+pub use fault::delay::delay_packets;
+pub use fault::{Fault, FaultKind, Protocol};
 pub use lab::{HostState, HostStatus, Lab};
 pub use labs::{LabOptions, Labs, ROOT_ENV_VAR};
 pub use lock::LockGuard;
 pub use progress::{ProgressCallback, ProgressEvent};
 pub use record::{HostRecord, Role};
+pub use site::{Site, Topology};

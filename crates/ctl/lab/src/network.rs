@@ -1,6 +1,9 @@
-//! Lab network: a bridge with veth links to each host and to the machine. The bridge has a
-//! dedicated network namespace so that the machine's firewall does not filter its traffic.
-//! Partitions are kernel state only and are not stored in the lab record.
+//! Lab network: a bridge with veth links to the machine, the hosts and the routers of sites, and a
+//! bridge for each site behind a router. The bridges have a dedicated network namespace so that the
+//! machine's firewall does not filter their traffic. A host's port has the name of the host.
+
+pub(crate) mod interface;
+pub(crate) mod router;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,7 +18,7 @@ use crate::error::LabError;
 use crate::layout::Layout;
 use crate::mounts::is_pinned_namespace;
 use crate::process::wait_until;
-use crate::record::HostRecord;
+use crate::record::LabRecord;
 use crate::subnet;
 use crate::tool::run;
 
@@ -85,8 +88,8 @@ fn parse_destination(text: &str) -> Option<Ipv4Net> {
     text.parse::<std::net::Ipv4Addr>().ok().map(Ipv4Net::from)
 }
 
-/// Creates the bridge and the machine's link if they do not exist.
-pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
+/// Creates the bridges, the routers and the machine's link if they do not exist.
+pub(crate) fn create(layout: &Layout, record: &LabRecord) -> Result<(), LabError> {
     let pin = layout.bridge_pin();
     if !is_pinned_namespace(&pin) {
         create_pinned_netns(&pin)?;
@@ -95,12 +98,8 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
     let links = bridge_links(layout)?;
     if !contains_link(&links, BRIDGE) {
         run(netns_command(&pin, "sh").args(["-c", DISABLE_BRIDGE_NETFILTER]), "")?;
-        let batch = format!(
-            "link set lo up\n\
-             link add {BRIDGE} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n\
-             link set {BRIDGE} up\n"
-        );
-        run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
+        run(netns_command(&pin, "ip").args(["link", "set", "lo", "up"]), "")?;
+        add_bridge(layout, BRIDGE)?;
     }
 
     let link = layout.machine_link();
@@ -116,9 +115,36 @@ pub(crate) fn create(layout: &Layout, net: &Ipv4Net) -> Result<(), LabError> {
 
     // Always run these steps, because a previous attempt may have been interrupted.
     run(netns_command(&pin, "ip").args(["link", "set", MACHINE_PORT, "master", BRIDGE, "up"]), "")?;
-    let address = format!("{}/{}", subnet::machine_address(net), net.prefix_len());
-    let batch = format!("address replace {address} dev {link}\nlink set {link} up\n");
-    run(Command::new("ip").args(["-batch", "-"]), &batch).map(drop)
+    let address = subnet::machine_address(&record.subnet);
+    let mut batch = format!("address replace {address}/24 dev {link}\nlink set {link} up\n");
+    if record.hosts.iter().any(|host| record.ipv6_address(host).is_some()) {
+        batch += &format!("address replace {}/64 dev {link} nodad\n", subnet::to_ipv6(address));
+    }
+    run(Command::new("ip").args(["-batch", "-"]), &batch)?;
+
+    for (index, site) in record.sites.iter().enumerate() {
+        if site.translation.is_some() && !router::is_up(layout, index) {
+            router::create(layout, record, index)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name of the bridge behind the router of the site at `index`.
+fn site_bridge(index: usize) -> String {
+    format!("br{}", index + 1)
+}
+
+/// Creates a bridge unless it exists.
+fn add_bridge(layout: &Layout, name: &str) -> Result<(), LabError> {
+    if contains_link(&bridge_links(layout)?, name) {
+        return Ok(());
+    }
+
+    let batch = format!(
+        "link add {name} up type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n"
+    );
+    run(netns_command(&layout.bridge_pin(), "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
 /// Creates a network namespace and pins it to `pin`.
@@ -129,11 +155,16 @@ fn create_pinned_netns(pin: &Path) -> Result<(), LabError> {
     run(Command::new("unshare").arg(argument).arg("true"), "").map(drop)
 }
 
-/// Connects a host's network namespace to the bridge, replacing any stale link from a previous
-/// namespace.
-pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
+/// Connects the network namespace at `pin` to `bridge`, through the port `name` and the interface
+/// `peer`. Replaces any stale port from a previous namespace.
+fn add_port(
+    layout: &Layout,
+    bridge: &str,
+    name: &str,
+    pin: &Path,
+    peer: &str,
+) -> Result<(), LabError> {
     let bridge_pin = layout.bridge_pin();
-    let name = host.name.as_str();
 
     if contains_link(&bridge_links(layout)?, name) {
         let deleted = run(netns_command(&bridge_pin, "ip").args(["link", "delete", name]), "");
@@ -146,36 +177,26 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
         }
     }
 
-    let host_pin = layout.namespace_pin(name, "net");
     run(
         netns_command(&bridge_pin, "ip")
-            .args(["link", "add", name, "type", "veth", "peer", "name", "eth0", "netns"])
-            .arg(&host_pin),
+            .args(["link", "add", name, "type", "veth", "peer", "name", peer, "netns"])
+            .arg(pin),
         "",
     )?;
-    run(netns_command(&bridge_pin, "ip").args(["link", "set", name, "master", BRIDGE, "up"]), "")?;
-
-    let address = host.address;
-    let prefix_len = net.prefix_len();
-    // A host keeps its MAC address across reboots, so that its neighbors' ARP entries stay valid.
-    let mac = address.octets().map(|octet| format!("{octet:02x}")).join(":");
-    let batch = format!(
-        "link set lo up\n\
-         address add {address}/{prefix_len} dev eth0\n\
-         link set eth0 address 02:4c:{mac} up\n"
-    );
-    run(netns_command(&host_pin, "ip").args(["-batch", "-"]), &batch).map(drop)
+    run(netns_command(&bridge_pin, "ip").args(["link", "set", name, "master", bridge, "up"]), "")
+        .map(drop)
 }
 
 /// Exempts the hosts' ARP entries for each other from `gc_thresh3`. All namespaces share that
 /// limit, so 33 hosts would exceed its default and drop packets. The kernel still resolves and
 /// refreshes entries with `extern_learn`.
-pub(crate) fn reserve_neighbors(layout: &Layout, hosts: &[HostRecord]) -> Result<(), LabError> {
+pub(crate) fn reserve_neighbors(layout: &Layout, record: &LabRecord) -> Result<(), LabError> {
+    let hosts: Vec<_> = record.hosts.iter().filter(|host| record.site_of(host).is_none()).collect();
     if hosts.len() <= MAX_HOSTS_WITHIN_ARP_LIMIT {
         return Ok(());
     }
 
-    for host in hosts {
+    for host in &hosts {
         let batch: String = hosts
             .iter()
             .filter(|peer| peer.name != host.name)
@@ -187,24 +208,6 @@ pub(crate) fn reserve_neighbors(layout: &Layout, hosts: &[HostRecord]) -> Result
         run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch)?;
     }
     Ok(())
-}
-
-/// Changes the IP address of a host.
-pub(crate) fn set_address(
-    layout: &Layout,
-    host: &HostRecord,
-    to: std::net::Ipv4Addr,
-    net: &Ipv4Net,
-) -> Result<(), LabError> {
-    let from = host.address;
-    let prefix_len = net.prefix_len();
-    let batch = format!(
-        "address delete {from}/{prefix_len} dev eth0\n\
-         address add {to}/{prefix_len} dev eth0\n"
-    );
-
-    let pin = layout.namespace_pin(&host.name, "net");
-    run(netns_command(&pin, "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
 /// Enables or disables a host's link.
@@ -232,7 +235,7 @@ pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
 fn all_ports_forwarding(layout: &Layout) -> Result<bool, LabError> {
     let links = bridge_links(layout)?;
     let mut enabled_ports =
-        links.iter().filter(|link| link.is_up() && link.ifname != BRIDGE && link.ifname != "lo");
+        links.iter().filter(|link| link.is_up() && !link.ifname.starts_with("br") && link.ifname != "lo");
     Ok(enabled_ports.all(Link::is_forwarding))
 }
 
@@ -240,39 +243,6 @@ fn all_ports_forwarding(layout: &Layout) -> Result<bool, LabError> {
 pub(crate) fn connected_hosts(layout: &Layout) -> Result<BTreeSet<String>, LabError> {
     let ports = bridge_links(layout)?;
     Ok(ports.into_iter().filter(Link::is_up).map(|port| port.ifname).collect())
-}
-
-/// Drops traffic between hosts in different groups, replacing any existing partition. An empty
-/// `groups` removes the partition. Traffic to and from the machine is never dropped.
-pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(), LabError> {
-    run(netns_command(&layout.bridge_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
-        .map(drop)
-}
-
-/// Generates the nftables ruleset for a partition.
-fn partition_ruleset(groups: &[Vec<String>]) -> String {
-    let mut rules = String::new();
-    for (index, group) in groups.iter().enumerate() {
-        let other_hosts = [groups[..index].concat(), groups[index + 1..].concat()].concat();
-        if !group.is_empty() && !other_hosts.is_empty() {
-            let from = quoted_list(group);
-            let to = quoted_list(&other_hosts);
-            rules += &format!("    iifname {{ {from} }} oifname {{ {to} }} drop\n");
-        }
-    }
-
-    // The table is declared first so that `delete` also succeeds when there is no partition yet.
-    let table = "table bridge partition";
-    format!(
-        "{table} {{}}\ndelete {table}\n{table} {{\n  chain forward {{\n    \
-         type filter hook forward priority 0; policy accept;\n{rules}  }}\n}}\n"
-    )
-}
-
-/// Formats host names as the elements of an nftables set: `"m1", "w1"`.
-fn quoted_list(hosts: &[String]) -> String {
-    let quoted: Vec<String> = hosts.iter().map(|host| format!("{host:?}")).collect();
-    quoted.join(", ")
 }
 
 /// Deletes the machine's link if it exists. The kernel removes the remaining interfaces along with
@@ -306,7 +276,7 @@ fn parse_ip_json<T: for<'de> Deserialize<'de>>(text: &str) -> Result<Vec<T>, Lab
 }
 
 /// Returns a command that runs in the network namespace pinned at `pin`.
-fn netns_command(pin: &Path, executable: &str) -> Command {
+pub(crate) fn netns_command(pin: &Path, executable: &str) -> Command {
     let mut argument = std::ffi::OsString::from("--net=");
     argument.push(pin);
 
@@ -318,16 +288,6 @@ fn netns_command(pin: &Path, executable: &str) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn partition_drops_only_cross_group_traffic() {
-        let groups = [vec!["m1".to_owned()], vec!["m2".to_owned(), "w1".to_owned()]];
-        let text = partition_ruleset(&groups);
-        assert!(text.contains("iifname { \"m1\" } oifname { \"m2\", \"w1\" } drop"), "{text}");
-        assert!(text.contains("iifname { \"m2\", \"w1\" } oifname { \"m1\" } drop"), "{text}");
-        assert_eq!(text.matches("drop").count(), 2);
-        assert!(!partition_ruleset(&[]).contains("drop"));
-    }
 
     #[test]
     fn parses_network_and_host_route_destinations() {

@@ -97,11 +97,25 @@ pub(crate) fn send_signal(pid: i32, signal: Signal) {
 
 /// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_alive(pid: i32) -> bool {
-    let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return false };
+    state(pid).is_some_and(|state| !matches!(state, 'Z' | 'X'))
+}
+
+/// Returns whether the process was stopped by a signal.
+pub(crate) fn is_stopped(pid: i32) -> bool {
+    state(pid) == Some('T')
+}
+
+fn state(pid: i32) -> Option<char> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
 
     // Format: `pid (comm) state …`, where `comm` may contain any character.
-    let Some((_, from_state)) = stat.rsplit_once(") ") else { return false };
-    !from_state.starts_with(['Z', 'X'])
+    stat.rsplit_once(") ")?.1.chars().next()
+}
+
+/// Returns the name of the process, which the kernel truncates.
+pub(crate) fn name(pid: i32) -> Option<String> {
+    let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+    Some(comm.trim_end().to_owned())
 }
 
 /// Returns the inode of a process's namespace. `kind` is an entry in `/proc/PID/ns`.

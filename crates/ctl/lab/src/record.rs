@@ -1,17 +1,21 @@
 //! Persistent lab configuration: hosts, addresses and daemon settings. Runtime state is not stored
 //! and is always read from the kernel.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
+use crate::site::{IpVersions, Site};
 use crate::subnet::{self, MAX_MANAGERS, MAX_WORKERS};
 
 /// File name of the record in the lab directory.
 pub(crate) const RECORD_FILE: &str = "lab.json";
+
+/// Name of the additional host that runs a cloned disk.
+pub(crate) const CLONE_HOST: &str = "clone";
 
 /// Maximum length of a lab name. The name is part of socket paths, which are limited to 107 bytes.
 const MAX_NAME_LEN: usize = 32;
@@ -33,8 +37,11 @@ pub struct HostRecord {
     pub name: String,
     /// Intended cluster role.
     pub role: Role,
-    /// IP address on the lab network.
+    /// IP address on the lab network, at which the machine reaches the host.
     pub address: Ipv4Addr,
+    /// Address of the host's interface, if it is behind a router.
+    #[serde(default)]
+    pub private_address: Option<Ipv4Addr>,
 }
 
 /// Configuration of a lab.
@@ -47,6 +54,17 @@ pub(crate) struct LabRecord {
     /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
     pub hosts: Vec<HostRecord>,
+    #[serde(default)]
+    pub sites: Vec<Site>,
+    /// The host that runs only during the `clone` fault.
+    #[serde(default)]
+    pub clone_host: Option<HostRecord>,
+    /// Size of each host's separate disk, if it has one.
+    #[serde(default)]
+    pub disk_size_mib: Option<u32>,
+    /// Path to the binary that delays packets.
+    #[serde(default)]
+    pub swarmctl: PathBuf,
 }
 
 impl LabRecord {
@@ -58,7 +76,98 @@ impl LabRecord {
             swarmd: swarmd.to_owned(),
             arguments: arguments.to_vec(),
             hosts: Vec::new(),
+            sites: Vec::new(),
+            clone_host: Some(HostRecord {
+                name: CLONE_HOST.to_owned(),
+                role: Role::Worker,
+                address: subnet::clone_address(&subnet),
+                private_address: None,
+            }),
+            disk_size_mib: None,
+            swarmctl: PathBuf::new(),
         }
+    }
+
+    /// Adds the sites that the lab does not have yet. They may contain only the hosts after the
+    /// first `existing_hosts`, because a running host cannot move.
+    pub(crate) fn add_sites(&mut self, sites: &[Site], existing_hosts: usize) -> Result<(), LabError> {
+        for site in sites {
+            if self.sites.contains(site) {
+                continue;
+            }
+
+            for name in &site.hosts {
+                let host = self.host(name)?;
+                if !self.hosts[existing_hosts..].contains(host) {
+                    return Err(LabError::Invalid(format!(
+                        "cannot move the existing host {name} to another site: remove the lab first"
+                    )));
+                }
+                let is_repeated = site.hosts.iter().filter(|other| *other == name).count() > 1;
+                if is_repeated || self.site_of(host).is_some() {
+                    return Err(LabError::Invalid(format!("host {name} is listed more than once")));
+                }
+            }
+
+            self.sites.push(site.clone());
+            if site.translation.is_some() {
+                let addresses = subnet::private_addresses(self.private_subnet(self.sites.len() - 1));
+                let hosts = self.hosts.iter_mut().filter(|host| site.hosts.contains(&host.name));
+                for (host, address) in hosts.zip(addresses) {
+                    host.private_address = Some(address);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn site_of(&self, host: &HostRecord) -> Option<&Site> {
+        self.sites.iter().find(|site| site.hosts.contains(&host.name))
+    }
+
+    /// Returns the index of the host's site, if it has a router.
+    pub(crate) fn router_of(&self, host: &HostRecord) -> Option<usize> {
+        self.sites
+            .iter()
+            .position(|site| site.translation.is_some() && site.hosts.contains(&host.name))
+    }
+
+    /// Returns the subnet behind the router of the site at `index`.
+    pub(crate) fn private_subnet(&self, index: usize) -> Ipv4Net {
+        // A lab has fewer than 255 hosts, and therefore sites.
+        let third_octet = u8::try_from(index + 1).unwrap_or(u8::MAX);
+        let default = Ipv4Net::new_assert(Ipv4Addr::new(192, 168, third_octet, 0), 24);
+        self.sites[index].subnet.unwrap_or(default)
+    }
+
+    pub(crate) fn ipv6_address(&self, host: &HostRecord) -> Option<Ipv6Addr> {
+        let has_ipv6 = self.site_of(host)?.ip_versions != IpVersions::V4;
+        has_ipv6.then(|| subnet::to_ipv6(host.address))
+    }
+
+    /// Returns the address at which the machine reaches the host.
+    pub(crate) fn lab_address(&self, host: &HostRecord) -> IpAddr {
+        match self.site_of(host) {
+            Some(site) if site.ip_versions == IpVersions::V6 => subnet::to_ipv6(host.address).into(),
+            _ => host.address.into(),
+        }
+    }
+
+    /// Returns the address of the host's interface.
+    pub(crate) fn local_address(&self, host: &HostRecord) -> IpAddr {
+        host.private_address.map_or_else(|| self.lab_address(host), IpAddr::V4)
+    }
+
+    /// Returns the source address that hosts at other sites see.
+    pub(crate) fn public_address(&self, host: &HostRecord) -> IpAddr {
+        self.lab_address(self.address_owner(host))
+    }
+
+    /// Returns the host whose lab address is the public address of `host`.
+    pub(crate) fn address_owner<'a>(&'a self, host: &'a HostRecord) -> &'a HostRecord {
+        let masqueraded = self.site_of(host).filter(|site| site.is_masqueraded());
+        let first = masqueraded.and_then(|site| site.hosts.first());
+        first.and_then(|name| self.host(name).ok()).unwrap_or(host)
     }
 
     /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may
@@ -83,7 +192,14 @@ impl LabRecord {
 
             let existing = u8::try_from(existing).unwrap_or(max);
             for index in existing..requested {
-                self.hosts.push(new_host(&self.subnet, role, index));
+                let host = new_host(&self.subnet, role, index);
+                if let Some(owner) = self.hosts.iter().find(|other| other.address == host.address) {
+                    return Err(LabError::Invalid(format!(
+                        "cannot add host {}: {} has its address; renumber that host again",
+                        host.name, owner.name
+                    )));
+                }
+                self.hosts.push(host);
             }
         }
 
@@ -95,7 +211,7 @@ impl LabRecord {
 
     /// Looks up a host by name.
     pub(crate) fn host(&self, name: &str) -> Result<&HostRecord, LabError> {
-        if let Some(host) = self.hosts.iter().find(|host| host.name == name) {
+        if let Some(host) = self.hosts.iter().chain(&self.clone_host).find(|host| host.name == name) {
             return Ok(host);
         }
 
@@ -135,7 +251,7 @@ fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
         Role::Manager => ('m', subnet::manager_address(subnet, index)),
         Role::Worker => ('w', subnet::worker_address(subnet, index)),
     };
-    HostRecord { name: format!("{letter}{}", u16::from(index) + 1), role, address }
+    HostRecord { name: format!("{letter}{}", u16::from(index) + 1), role, address, private_address: None }
 }
 
 /// Validates that `name` is safe to use in paths and cgroup names.

@@ -1,7 +1,7 @@
 //! Subnet and address allocation for labs. Performs no I/O.
 
 use std::hash::Hasher;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use fnv::FnvHasher;
 use ipnet::Ipv4Net;
@@ -53,6 +53,33 @@ pub(crate) fn manager_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
 /// [`MAX_WORKERS`].
 pub(crate) fn worker_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_WORKER_OCTET + index)
+}
+
+/// Returns the address of the host that runs a cloned disk.
+pub(crate) fn clone_address(subnet: &Ipv4Net) -> Ipv4Addr {
+    nth_address(subnet, FIRST_MANAGER_OCTET - 1)
+}
+
+/// Returns an address that no host has.
+pub(crate) fn unused_gateway(subnet: &Ipv4Net) -> Ipv4Addr {
+    nth_address(subnet, 254)
+}
+
+/// Returns the router's address in a private subnet.
+pub(crate) fn router_address(private: &Ipv4Net) -> Ipv4Addr {
+    nth_address(private, 1)
+}
+
+/// Returns the addresses of the hosts in a private subnet, in the order of their assignment.
+pub(crate) fn private_addresses(private: Ipv4Net) -> impl Iterator<Item = Ipv4Addr> {
+    (10..=254).map(move |last_octet| nth_address(&private, last_octet))
+}
+
+/// Returns the unique local IPv6 address that corresponds to an address in a lab subnet. Each lab
+/// has its own /64.
+pub(crate) fn to_ipv6(address: Ipv4Addr) -> Ipv6Addr {
+    let [_, second, third, last] = address.octets();
+    Ipv6Addr::new(0xfd6c, 0x6162, second.into(), third.into(), 0, 0, 0, last.into())
 }
 
 /// Returns the range of valid host addresses.

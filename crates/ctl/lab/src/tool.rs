@@ -46,6 +46,8 @@ pub(crate) fn spawn_error(command: &Command, source: std::io::Error) -> LabError
     let package = match executable.as_str() {
         "ip" => "iproute2",
         "nft" => "nftables",
+        "cc" => "gcc",
+        "mkfs.ext4" => "e2fsprogs",
         _ => "util-linux",
     };
     LabError::MissingTool { executable, package }

@@ -5,6 +5,7 @@ mod cluster;
 mod down;
 mod env;
 mod exec;
+mod fault;
 mod ls;
 mod network;
 mod power;
@@ -38,10 +39,20 @@ pub enum LabCommand {
     Start(power::StartFlags),
     /// Disconnect hosts from the network
     Cut(network::CutFlags),
-    /// Reconnect hosts to the network
+    /// Heal faults and reconnect hosts to the network
     Heal(network::HealFlags),
     /// Partition the network into isolated groups of hosts
     Partition(network::PartitionFlags),
+    /// Change the address of a host while its daemon runs
+    Renumber(network::RenumberFlags),
+    /// Inject a fault, which lasts until 'lab heal'
+    #[command(after_help = fault::catalog())]
+    Fault(fault::FaultFlags),
+    /// Save the disks of hosts for the revert-disk fault
+    Snapshot(fault::SnapshotFlags),
+    /// Delay packets for the delay fault
+    #[command(hide = true)]
+    DelayPackets(fault::DelayFlags),
     /// Remove a lab and all its resources
     Down(down::DownFlags),
 }
@@ -60,6 +71,10 @@ impl LabCommand {
             Self::Cut(flags) => flags.run().await,
             Self::Heal(flags) => flags.run().await,
             Self::Partition(flags) => flags.run().await,
+            Self::Renumber(flags) => flags.run().await,
+            Self::Fault(flags) => flags.run().await,
+            Self::Snapshot(flags) => flags.run().await,
+            Self::DelayPackets(flags) => flags.run().await,
             Self::Down(flags) => flags.run().await,
         }
     }
@@ -77,9 +92,9 @@ impl NameFlag {
     /// Opens the lab and runs `f` on a blocking thread.
     async fn with_lab<T: Send + 'static>(
         self,
-        f: impl FnOnce(&Lab) -> Result<T> + Send + 'static,
+        f: impl FnOnce(&mut Lab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        spawn_blocking(move || f(&Labs::default().open(&self.name)?)).await?
+        spawn_blocking(move || f(&mut Labs::default().open(&self.name)?)).await?
     }
 }
 

@@ -66,6 +66,9 @@ impl Fixture {
             workers,
             swarmd: self.dir.path().join("swarmd"),
             arguments: vec!["--marker".into()],
+            swarmctl: PathBuf::new(),
+            sites: Vec::new(),
+            disk_size_mib: None,
         }
     }
 
@@ -94,7 +97,7 @@ impl Lab {
     }
 
     fn listen(&self, host: &str) -> TcpListener {
-        let address = self.record.host(host).unwrap().address;
+        let address = self.local_address(host).unwrap();
         self.run_in_netns(host, || TcpListener::bind((address, PORT)).unwrap()).unwrap()
     }
 
@@ -105,7 +108,7 @@ impl Lab {
     }
 
     fn reaches(&self, from: &str, to: &str) -> bool {
-        let to = SocketAddr::from((self.record.host(to).unwrap().address, PORT));
+        let to = SocketAddr::from((self.address(to).unwrap(), PORT));
         self.run_in_netns(from, || TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).is_ok())
             .unwrap()
     }
@@ -145,10 +148,9 @@ fn starts_all_daemons_and_cleans_up() {
     assert_eq!(pids.iter().collect::<BTreeSet<_>>().len(), 6);
 
     let log = fs::read_to_string(lab.log_path("m2").unwrap()).unwrap();
-    let address = lab.hosts()[1].address;
+    assert!(!log.contains("-addr"), "{log}");
     for part in [
         "--run-dir /run/swarmd".to_owned(),
-        format!("--listen-addr {address}:2377 --advertise-addr {address}"),
         "--host unix:///run/swarmd/swarmd.sock --hostname m2 --cgroup-parent swarm-lab/".to_owned(),
         "/m2 --marker".to_owned(),
     ] {
@@ -409,4 +411,85 @@ fn rejects_invalid_options_without_side_effects() {
     let error = deep.create(&fixture.options("deep", 1, 0), &|_| ()).unwrap_err().to_string();
     assert!(error.contains("maximum 107"), "{error}");
     assert!(fixture.labs.list().unwrap().is_empty());
+}
+
+impl Fixture {
+    fn with_sites(&self, managers: u8, workers: u8, sites: &[&str]) -> Lab {
+        let sites = sites.iter().map(|site| site.parse().unwrap()).collect();
+        let options = LabOptions { sites, ..self.options("sites", managers, workers) };
+        self.labs.create(&options, &|_| ()).unwrap()
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn routers_translate_addresses_and_masquerading_accepts_no_connections() {
+    let fixture = fixture();
+    let sites = ["m1:nat", "w1:masquerade,subnet=192.168.1.0/24,mtu=1400", "w2:ipv6-only"];
+    let mut lab = fixture.with_sites(2, 2, &sites);
+    assert_eq!(lab.local_address("m1").unwrap(), lab.local_address("w1").unwrap());
+    assert!(lab.local_address("w2").unwrap().is_ipv6());
+    let [m1, _w1, _w2] = ["m1", "w1", "w2"].map(|host| lab.listen(host));
+
+    assert!(lab.eventually_reaches("w1", "m1"));
+    assert_eq!(m1.accept().unwrap().1.ip(), lab.public_address("w1").unwrap());
+    assert!(!lab.reaches("m2", "w1"));
+    for host in ["m1", "w1", "w2"] {
+        TcpStream::connect((lab.address(host).unwrap(), PORT)).unwrap();
+    }
+
+    let previous = lab.public_address("m1").unwrap();
+    assert_ne!(lab.renumber("m1").unwrap(), previous);
+    assert!(lab.eventually_reaches("m2", "m1") && lab.eventually_reaches("m1", "m1"));
+
+    lab.renumber_private("m1").unwrap();
+    let _renumbered = lab.listen("m1");
+    assert!(lab.eventually_reaches("w1", "m1"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn network_faults_affect_only_their_hosts_and_direction() {
+    let fixture = fixture();
+    let lab = fixture.with_sites(2, 2, &["m1:nat", "w1,w2:masquerade"]);
+    let _listeners = ["m1", "m2"].map(|host| lab.listen(host));
+    let inject = |text: &str| lab.inject(&text.parse().unwrap()).unwrap();
+
+    inject("partition w2");
+    inject(&format!("block-port m2 tcp/{PORT}"));
+    assert!(lab.eventually_reaches("w1", "m1") && lab.eventually_reaches("m2", "m1"));
+    assert!(!lab.reaches("w2", "m1") && !lab.reaches("m1", "m2") && !lab.reaches("w1", "m2"));
+
+    lab.heal(|fault| fault.hosts == ["m2"]).unwrap();
+    assert!(lab.eventually_reaches("m1", "m2"));
+    assert!(!lab.reaches("w2", "m2"));
+
+    inject("loss w1 100");
+    assert!(!lab.reaches("w1", "m1"));
+    lab.heal_all().unwrap();
+    assert!(lab.eventually_reaches("w1", "m1") && lab.eventually_reaches("w2", "m1"));
+    assert!(lab.faults().unwrap().is_empty());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pause_freezes_containers_and_impossible_faults_are_rejected() {
+    let fixture = fixture();
+    let lab = fixture.up("frozen", 2, 0);
+    let pids = [lab.child_pid("m1"), lab.daemon_pid("m1"), lab.daemon_pid("m2")];
+    let becomes = |expected: [bool; 3]| {
+        let stopped = || pids.map(crate::process::is_stopped);
+        crate::process::wait_until(Duration::from_secs(20), || stopped() == expected)
+    };
+
+    lab.inject(&Fault::new(FaultKind::Pause, "m1")).unwrap();
+    assert!(becomes([true, true, false]));
+    lab.heal_all().unwrap();
+    assert!(becomes([false; 3]));
+
+    let error = lab.inject(&"hang m1 swarmd-dns".parse().unwrap()).unwrap_err();
+    assert_eq!(error.to_string(), "no swarmd-dns process runs on host m1");
+    let error = lab.inject(&Fault::new(FaultKind::FullDisk, "m1")).unwrap_err();
+    assert!(error.to_string().ends_with("--disk-size"), "{error}");
+    assert!(lab.faults().unwrap().is_empty());
 }

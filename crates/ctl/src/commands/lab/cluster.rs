@@ -27,8 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Member {
     /// Host name.
     pub name: String,
-    /// Address on the lab network.
-    pub address: String,
+    /// Public address of a manager behind a router. Empty for other hosts, which detect theirs.
+    pub advertise_addr: String,
     /// Whether the host joins as a manager.
     pub is_manager: bool,
     /// Control socket, in `SWARM_HOST` format.
@@ -98,7 +98,7 @@ async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
     let member = &members[index];
     let client = &clients[index];
 
-    let request = InitRequest { advertise_addr: member.address.clone(), ..InitRequest::default() };
+    let request = InitRequest { advertise_addr: member.advertise_addr.clone(), ..InitRequest::default() };
     into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
 
     let deadline = Instant::now() + READY_TIMEOUT;
@@ -123,7 +123,7 @@ async fn join_member(
 ) -> Result<()> {
     let role = if member.is_manager { Role::Manager } else { Role::Worker };
     let request = JoinRequest {
-        advertise_addr: member.address.clone(),
+        advertise_addr: member.advertise_addr.clone(),
         remote_addrs: vec![manager_addr.to_owned()],
         token: join_token(cluster, role)?.to_owned(),
         ..JoinRequest::default()

@@ -69,7 +69,7 @@ fn row(lab: &str, status: &HostStatus) -> Record {
         .set("Lab", lab)
         .set("Node", &status.host.name)
         .set("Role", role)
-        .set("Address", status.host.address.to_string())
+        .set("Address", status.address.to_string())
         .set("State", state)
         .set("Network", if status.is_link_down { "cut" } else { "connected" })
 }

@@ -1,9 +1,10 @@
-//! `swarmctl lab cut`, `heal` and `partition`.
+//! `swarmctl lab cut`, `heal`, `partition` and `renumber`.
 
 use anyhow::Result;
 use clap::Args;
 
 use super::NameFlag;
+use crate::output;
 
 #[derive(Args, Debug)]
 pub struct CutFlags {
@@ -28,22 +29,22 @@ impl CutFlags {
 pub struct HealFlags {
     #[command(flatten)]
     lab: NameFlag,
-    /// Hosts to reconnect (default: reconnect all and remove any partition)
+    /// Hosts to heal (default: all)
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
 
 impl HealFlags {
-    /// Reconnects the hosts to the network.
+    /// Heals the faults of the hosts and reconnects them.
     pub async fn run(self) -> Result<()> {
         let nodes = self.nodes;
         self.lab
             .with_lab(move |lab| {
                 if nodes.is_empty() {
-                    Ok(lab.heal_all()?)
-                } else {
-                    Ok(nodes.iter().try_for_each(|node| lab.reconnect(node))?)
+                    return Ok(lab.heal_all()?);
                 }
+                lab.heal(|fault| fault.hosts.iter().any(|host| nodes.contains(host)))?;
+                Ok(nodes.iter().try_for_each(|node| lab.reconnect(node))?)
             })
             .await
     }
@@ -63,6 +64,31 @@ impl PartitionFlags {
     pub async fn run(self) -> Result<()> {
         let groups: Vec<Vec<String>> = self.groups.iter().map(|group| parse_group(group)).collect();
         self.lab.with_lab(move |lab| Ok(lab.partition(&groups)?)).await
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct RenumberFlags {
+    #[command(flatten)]
+    lab: NameFlag,
+    /// Change the private address of a host behind a router, instead of its public address
+    #[arg(long)]
+    private: bool,
+    /// Host name
+    #[arg(value_name = "NODE")]
+    node: String,
+}
+
+impl RenumberFlags {
+    /// Changes the address and prints the new one.
+    pub async fn run(self) -> Result<()> {
+        let Self { lab, private, node } = self;
+        let address = lab
+            .with_lab(move |lab| {
+                Ok(if private { lab.renumber_private(&node)? } else { lab.renumber(&node)? })
+            })
+            .await?;
+        Ok(output::line(address)?)
     }
 }
 

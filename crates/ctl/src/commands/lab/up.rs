@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_lab::{LabOptions, Labs, Role};
+use swarm_lab::{LabOptions, Labs, Role, Site, Topology};
 use tokio::task::spawn_blocking;
 
 use super::cluster::{self, Member};
@@ -31,6 +31,16 @@ pub struct UpFlags {
     /// Start the hosts without forming a cluster
     #[arg(long)]
     no_cluster: bool,
+    /// Network topology (flat, cloud, nat, same-range, mixed, multihomed, ipv6, small-mtu)
+    #[arg(long, value_name = "NAME", default_value = "flat")]
+    topology: Topology,
+    /// Put hosts in a site, with the options nat, masquerade, symmetric, subnet=CIDR, mtu=BYTES,
+    /// ipv6, ipv6-only and extra-interface (repeatable)
+    #[arg(long = "site", value_name = "NODE,NODE:OPTION,OPTION")]
+    sites: Vec<Site>,
+    /// Give each host a separate disk of this size, which the disk faults require
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(64..))]
+    disk_size: Option<u32>,
 }
 
 impl UpFlags {
@@ -40,12 +50,18 @@ impl UpFlags {
             bail!("--managers must be at least 1 to form a cluster");
         }
 
+        let mut sites = self.topology.sites(self.managers, self.workers)?;
+        sites.extend_from_slice(&self.sites);
+
         let options = LabOptions {
             name: self.lab.name.clone(),
             managers: self.managers,
             workers: self.workers,
             swarmd: daemon_path(self.swarmd.as_deref())?,
             arguments: Vec::new(),
+            swarmctl: std::env::current_exe()?,
+            sites,
+            disk_size_mib: self.disk_size,
         };
         let lab = spawn_blocking(move || Labs::default().create(&options, &print_step)).await??;
 
@@ -66,10 +82,14 @@ impl UpFlags {
         if !self.no_cluster {
             let mut members = Vec::new();
             for host in lab.hosts() {
+                let is_manager = host.role == Role::Manager;
+                let needs_address = is_manager && host.private_address.is_some();
+                let public_address = lab.public_address(&host.name)?.to_string();
+
                 members.push(Member {
                     name: host.name.clone(),
-                    address: host.address.to_string(),
-                    is_manager: host.role == Role::Manager,
+                    advertise_addr: if needs_address { public_address } else { String::new() },
+                    is_manager,
                     socket: lab.socket_url(&host.name)?,
                 });
             }
