@@ -70,8 +70,8 @@ fn faults_change_delay_clock_and_disk_until_healed() {
     assert!(start.elapsed() >= Duration::from_millis(300));
 
     lab("fault clock m1 -31622400");
-    let created = cluster.shell("m1", "swarmctl volume create v >/dev/null; date +%Y").ok();
-    let time = cluster.ctl("m1", &["volume", "inspect", "--format", "{{.CreatedAt}}", "v"]).ok();
+    let created = cluster.shell("m1", "swarmctl volume create vol >/dev/null && date +%Y").ok();
+    let time = cluster.ctl("m1", &["volume", "inspect", "--format", "{{.CreatedAt}}", "vol"]).ok();
     assert!(time[..4] < created[..], "{time}");
 
     let state = cluster.state_dir("w1");

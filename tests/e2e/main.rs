@@ -84,6 +84,7 @@ mod private_images;
 mod provision;
 mod proxy;
 mod prune;
+mod reachability;
 mod recovery;
 mod redaction;
 mod registry_promotion;

@@ -211,7 +211,8 @@ async fn run_session(
     tracing::info!(manager = %addr, session = %session_id, "session opened");
     backoff.reset();
 
-    let connection = Connection { channel, manager_addr: addr.to_owned(), session_id: session_id.clone() };
+    let connection =
+        Connection { channel, manager_addr: addr.to_owned(), session_id: session_id.clone() };
     config.state.send_replace(SessionState {
         connection: Some(connection.clone()),
         message: Some(first),

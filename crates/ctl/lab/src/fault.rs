@@ -167,7 +167,9 @@ fn parse_port(text: &str) -> Result<FaultKind, LabError> {
 
     match [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| known.name() == protocol) {
         Some(protocol) => Ok(FaultKind::BlockPort { protocol, port }),
-        None => Err(LabError::Invalid(format!("invalid protocol {protocol:?}: expected tcp or udp"))),
+        None => {
+            Err(LabError::Invalid(format!("invalid protocol {protocol:?}: expected tcp or udp")))
+        }
     }
 }
 
@@ -202,7 +204,9 @@ impl FromStr for Fault {
         for (syntax, _) in Self::CATALOG {
             let name = syntax.split(' ').next().unwrap_or_default();
             if words.first() == Some(&name) {
-                return Err(LabError::Invalid(format!("invalid fault {text:?}: expected {syntax}")));
+                return Err(LabError::Invalid(format!(
+                    "invalid fault {text:?}: expected {syntax}"
+                )));
             }
             names.push(name);
         }

@@ -124,7 +124,8 @@ impl Lab {
             Default::default()
         };
 
-        let clone = self.record.clone_host.iter().filter(|host| host::is_up(&self.layout, &host.name));
+        let clone =
+            self.record.clone_host.iter().filter(|host| host::is_up(&self.layout, &host.name));
         let statuses = self.record.hosts.iter().chain(clone).map(|host| HostStatus {
             host: host.clone(),
             address: self.record.lab_address(host),

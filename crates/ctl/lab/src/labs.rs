@@ -148,8 +148,8 @@ impl Labs {
         let placeholder = std::net::Ipv4Addr::UNSPECIFIED.into();
         let mut record =
             LabRecord::new(&options.name, placeholder, &options.swarmd, &options.arguments);
-        let validation = options.extend(&mut record)
-            .and_then(|()| daemon::validate(&record, layout));
+        let validation =
+            options.extend(&mut record).and_then(|()| daemon::validate(&record, layout));
         if let Err(error) = validation {
             // Best-effort cleanup of the empty directory.
             let _ = fs::remove_dir(&layout.dir);

@@ -141,9 +141,8 @@ fn add_bridge(layout: &Layout, name: &str) -> Result<(), LabError> {
         return Ok(());
     }
 
-    let batch = format!(
-        "link add {name} up type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n"
-    );
+    let batch =
+        format!("link add {name} up type bridge stp_state 0 forward_delay 0 mcast_snooping 0\n");
     run(netns_command(&layout.bridge_pin(), "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
@@ -234,8 +233,9 @@ pub(crate) fn wait_forwarding(layout: &Layout) -> Result<(), LabError> {
 
 fn all_ports_forwarding(layout: &Layout) -> Result<bool, LabError> {
     let links = bridge_links(layout)?;
-    let mut enabled_ports =
-        links.iter().filter(|link| link.is_up() && !link.ifname.starts_with("br") && link.ifname != "lo");
+    let mut enabled_ports = links
+        .iter()
+        .filter(|link| link.is_up() && !link.ifname.starts_with("br") && link.ifname != "lo");
     Ok(enabled_ports.all(Link::is_forwarding))
 }
 

@@ -90,7 +90,11 @@ impl LabRecord {
 
     /// Adds the sites that the lab does not have yet. They may contain only the hosts after the
     /// first `existing_hosts`, because a running host cannot move.
-    pub(crate) fn add_sites(&mut self, sites: &[Site], existing_hosts: usize) -> Result<(), LabError> {
+    pub(crate) fn add_sites(
+        &mut self,
+        sites: &[Site],
+        existing_hosts: usize,
+    ) -> Result<(), LabError> {
         for site in sites {
             if self.sites.contains(site) {
                 continue;
@@ -111,7 +115,8 @@ impl LabRecord {
 
             self.sites.push(site.clone());
             if site.translation.is_some() {
-                let addresses = subnet::private_addresses(self.private_subnet(self.sites.len() - 1));
+                let addresses =
+                    subnet::private_addresses(self.private_subnet(self.sites.len() - 1));
                 let hosts = self.hosts.iter_mut().filter(|host| site.hosts.contains(&host.name));
                 for (host, address) in hosts.zip(addresses) {
                     host.private_address = Some(address);
@@ -148,7 +153,9 @@ impl LabRecord {
     /// Returns the address at which the machine reaches the host.
     pub(crate) fn lab_address(&self, host: &HostRecord) -> IpAddr {
         match self.site_of(host) {
-            Some(site) if site.ip_versions == IpVersions::V6 => subnet::to_ipv6(host.address).into(),
+            Some(site) if site.ip_versions == IpVersions::V6 => {
+                subnet::to_ipv6(host.address).into()
+            }
             _ => host.address.into(),
         }
     }
@@ -211,7 +218,8 @@ impl LabRecord {
 
     /// Looks up a host by name.
     pub(crate) fn host(&self, name: &str) -> Result<&HostRecord, LabError> {
-        if let Some(host) = self.hosts.iter().chain(&self.clone_host).find(|host| host.name == name) {
+        if let Some(host) = self.hosts.iter().chain(&self.clone_host).find(|host| host.name == name)
+        {
             return Ok(host);
         }
 
@@ -251,7 +259,12 @@ fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
         Role::Manager => ('m', subnet::manager_address(subnet, index)),
         Role::Worker => ('w', subnet::worker_address(subnet, index)),
     };
-    HostRecord { name: format!("{letter}{}", u16::from(index) + 1), role, address, private_address: None }
+    HostRecord {
+        name: format!("{letter}{}", u16::from(index) + 1),
+        role,
+        address,
+        private_address: None,
+    }
 }
 
 /// Validates that `name` is safe to use in paths and cgroup names.

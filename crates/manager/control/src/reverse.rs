@@ -125,7 +125,8 @@ impl ReverseService {
         let mut permit = None;
         if !request.from_manager {
             let limit = listener.limits.entry(dialer.to_owned());
-            let limit = limit.or_insert_with(|| Arc::new(Semaphore::new(MAX_CONNECTIONS_PER_WORKER)));
+            let limit =
+                limit.or_insert_with(|| Arc::new(Semaphore::new(MAX_CONNECTIONS_PER_WORKER)));
             permit = Some(limit.clone().try_acquire_owned().map_err(|_| too_many_connections())?);
         }
 

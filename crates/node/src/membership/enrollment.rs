@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 use swarm_api::NodeAvailability;
 use swarm_ca::{CaError, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
 use swarm_rpc::node_ca_client::NodeCaClient;
-use swarm_rpc::{CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest};
+use swarm_rpc::{
+    CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 

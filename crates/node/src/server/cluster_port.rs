@@ -75,7 +75,9 @@ impl ClusterPort {
         let handshakes =
             port.budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
 
-        while let Some(accepted) = port.cancel.run_until_cancelled(accept(&listener, &mut reverse)).await {
+        while let Some(accepted) =
+            port.cancel.run_until_cancelled(accept(&listener, &mut reverse)).await
+        {
             match accepted {
                 Ok((transport, remote)) => {
                     let Some(permit) = handshakes.acquire(address_key(remote.ip())) else {
@@ -127,7 +129,8 @@ impl ClusterPort {
     ) -> Option<LimitedConnection> {
         let credentials = self.credentials.clone();
         let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
-        let handshake = account.run(async move { Connection::accept(&credentials, transport).await });
+        let handshake =
+            account.run(async move { Connection::accept(&credentials, transport).await });
 
         // The client retries if its handshake is evicted.
         let connection = match permit.activity.evicted.run_until_cancelled(handshake).await?? {

@@ -260,7 +260,8 @@ fn chunks(
 ) -> impl Stream<Item = ReverseChunk> + Send + 'static {
     let first = ReverseChunk { target, ..ReverseChunk::default() };
     // Reading from a stream in memory cannot fail.
-    let rest = data.map(|data| ReverseChunk { target: String::new(), data: data.unwrap_or_default() });
+    let rest =
+        data.map(|data| ReverseChunk { target: String::new(), data: data.unwrap_or_default() });
     stream::iter([first]).chain(rest)
 }
 

@@ -28,7 +28,10 @@ pub struct Connection {
 
 impl Connection {
     /// Performs the server side of the TLS handshake on `transport`.
-    pub async fn accept(credentials: &Credentials, transport: impl Transport) -> Result<Self, CaError> {
+    pub async fn accept(
+        credentials: &Credentials,
+        transport: impl Transport,
+    ) -> Result<Self, CaError> {
         let transport: Box<dyn Transport> = Box::new(transport);
         let acceptor = TlsAcceptor::from(credentials.server_tls()?);
         let stream = match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(transport)).await {

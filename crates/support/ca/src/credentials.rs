@@ -227,4 +227,3 @@ fn lazy_channel(
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
-

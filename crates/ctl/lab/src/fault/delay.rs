@@ -50,7 +50,11 @@ const HEADER_LEN: usize = 20;
 const ATTRIBUTE_HEADER_LEN: usize = 4;
 
 /// Starts the helper for this delay unless it is running. It runs until the lab is removed.
-pub(super) fn start(layout: &Layout, record: &LabRecord, milliseconds: u16) -> Result<(), LabError> {
+pub(super) fn start(
+    layout: &Layout,
+    record: &LabRecord,
+    milliseconds: u16,
+) -> Result<(), LabError> {
     let pin = layout.bridge_pin();
     let number = milliseconds.to_string();
     if has_helper(layout, &number) {

@@ -110,10 +110,14 @@ impl Lab {
                 self.signal(host, None, Signal::SIGSTOP);
                 Ok(())
             }
-            FaultKind::Hang { process } => match self.signal(host, Some(process), Signal::SIGSTOP) {
-                0 => Err(LabError::Invalid(format!("no {process} process runs on host {host}"))),
-                _ => Ok(()),
-            },
+            FaultKind::Hang { process } => {
+                match self.signal(host, Some(process), Signal::SIGSTOP) {
+                    0 => {
+                        Err(LabError::Invalid(format!("no {process} process runs on host {host}")))
+                    }
+                    _ => Ok(()),
+                }
+            }
             FaultKind::Disconnect => self.disconnect(host),
             FaultKind::SlowDisk { iops } => {
                 disk::throttle(&self.layout, host, self.running_daemon(host)?, Some(*iops))

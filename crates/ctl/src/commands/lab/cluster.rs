@@ -98,7 +98,8 @@ async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
     let member = &members[index];
     let client = &clients[index];
 
-    let request = InitRequest { advertise_addr: member.advertise_addr.clone(), ..InitRequest::default() };
+    let request =
+        InitRequest { advertise_addr: member.advertise_addr.clone(), ..InitRequest::default() };
     into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
 
     let deadline = Instant::now() + READY_TIMEOUT;

@@ -68,7 +68,8 @@ pub struct DelayFlags {
 impl DelayFlags {
     /// Delays packets until the process is killed.
     pub async fn run(self) -> Result<()> {
-        let Err(error) = spawn_blocking(move || swarm_lab::delay_packets(self.milliseconds)).await?;
+        let Err(error) =
+            spawn_blocking(move || swarm_lab::delay_packets(self.milliseconds)).await?;
         Err(error.into())
     }
 }

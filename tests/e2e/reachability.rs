@@ -1,0 +1,61 @@
+//! Workers that accept no connections, and joins that fail halfway.
+
+use support::{Cluster, eventually};
+
+/// Both workers have the same private address, behind different routers.
+#[test]
+#[ignore = "needs root"]
+fn workers_behind_nat_can_be_managed_and_exchange_volumes() {
+    let cluster = Cluster::with_network(2, 2, &["--topology", "same-range"]);
+    let run = |line: &str| cluster.shell("m2", line).ok();
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
+
+    run("swarmctl node update --availability pause m1");
+    run("swarmctl node update --availability pause m2");
+    run("swarmctl service create -q --name db --mount src=data,dst=/data --stop-signal KILL \
+         -p 8080:80 busybox sh -c 'echo started; exec httpd -f -h /data'");
+    let source = cluster.task_hosts("m1", "db").remove(0);
+    let destination = if source == "w1" { "w2" } else { "w1" };
+
+    run(&format!("head -c 4000000 /dev/urandom > {dir}/in && swarmctl cp {dir}/in db.1:/data/f"));
+    assert_eq!(run("swarmctl container logs db.1"), "started");
+    assert!(run("swarmctl stats --no-stream db.1").contains("db.1"));
+
+    run(&format!("swarmctl volume move data {destination}"));
+    eventually("the task runs on the destination", || match cluster.task_hosts("m1", "db") {
+        hosts if hosts == [destination] => Ok(()),
+        hosts => Err(format!("{hosts:?}")),
+    });
+    run(&format!("swarmctl exec db cat /data/f | cmp - {dir}/in"));
+
+    // `doctor` on a worker asks the other worker, at what is also its own address.
+    eventually("doctor finds no problem", || {
+        let report = cluster.ctl("w1", &["doctor"]);
+        if report.stdout.matches(": healthy").count() == 4 { Ok(()) } else { Err(report.stdout) }
+    });
+    let bundle = run(&format!("swarmctl support-bundle -o {dir}/all.tar.gz"));
+    assert!(bundle.contains("4 of 4 nodes"), "{bundle}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn failed_join_leaves_no_node_and_does_not_consume_its_token() {
+    let cluster = Cluster::unjoined(2);
+    cluster.ctl("m1", &["init"]).ok();
+    let token = cluster.ctl("m1", &["join-token", "-q", "--single-use", "worker"]).ok();
+    let join = ["join", "--token", &token, &cluster.address("m1")];
+
+    // The node receives its certificate, and then cannot store it.
+    let state = cluster.state_dir("m2");
+    let dir = state.join("cluster").display().to_string();
+    cluster.run_on_host("m2", &format!("mkdir -p {dir} && mount -t tmpfs -o ro none {dir}")).ok();
+    cluster.ctl("m2", &join).failure();
+
+    let hostnames = || cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}}"]).ok();
+    assert_eq!(hostnames(), "m1");
+
+    cluster.run_on_host("m2", &format!("umount {dir}")).ok();
+    cluster.ctl("m2", &join).ok();
+    assert_eq!(hostnames(), "m1\nm2");
+}
