@@ -21,6 +21,7 @@ use swarm_raft_store::{Replica, View};
 use tokio_util::sync::CancellationToken;
 
 use crate::problems::core_checks;
+use crate::problems::managers::ManagerHealth;
 
 pub use self::services::{GrpcService, Services};
 pub use crate::leader::term::Term;
@@ -102,6 +103,7 @@ impl Features {
         }
 
         let mut problem_checks = core_checks();
+        problem_checks.add(ManagerHealth(context.managers.clone()));
         for feature in &list {
             feature.add_problem_checks(&context, &mut problem_checks);
         }

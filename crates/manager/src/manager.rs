@@ -370,6 +370,10 @@ impl Manager {
     /// Announces this manager to `addrs`, and adds them to the addresses that it retries until it
     /// has joined the Raft group.
     pub async fn set_managers(&self, addrs: &[String]) -> Vec<AnnounceResult> {
+        if self.is_clone() {
+            return Vec::new();
+        }
+
         let group = self.0.replica.watch_members().borrow().clone();
         let targets = addrs.iter().map(AnnounceTarget::any_manager).collect();
         let results = self.0.announcer.announce(targets, &group).await;
@@ -397,6 +401,12 @@ impl Manager {
     /// Returns whether this manager is a voter, a leader is known and requests can be served.
     pub fn is_ready(&self) -> bool {
         self.0.join_status.borrow().is_none() && self.0.leader_state.borrow().is_known()
+    }
+
+    /// Returns whether this manager is a copy of one that runs on another host. It must not act in
+    /// the name of that node.
+    pub fn is_clone(&self) -> bool {
+        self.0.replica.known_original().is_some()
     }
 
     /// Returns the leader's node ID and address, if there is a leader.

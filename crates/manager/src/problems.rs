@@ -1,5 +1,6 @@
 //! The leader's list of problems: those of the cluster's checks, and those that the nodes report.
 
+pub(crate) mod managers;
 pub(crate) mod monitor;
 pub(crate) mod rpc;
 

@@ -24,7 +24,7 @@ mod transport;
 pub use disk::backend::Backend;
 pub use disk::keys::{DATA_KEY_BYTES, DataKeys};
 pub use error::{ResolveError, StoreError};
-pub use member::{Leadership, Member, MemberState, ReplicaMetrics};
+pub use member::{Leadership, Member, MemberFault, MemberState, ReplicaMetrics};
 pub use offline::archive::{
     ArchiveError, ArchiveMeta, archive_key_id, read_archive, write_archive,
 };

@@ -21,11 +21,33 @@ pub struct MemberState {
     pub member: Member,
     /// Whether the member is a voter rather than a learner.
     pub is_voter: bool,
-    /// Whether the member recently responded to the leader. Only accurate on the leader; a follower
-    /// reports `true` for the leader and itself.
+    /// Whether the member recently responded to the leader, and its log is complete or advances.
+    /// Only accurate on the leader; a follower reports `true` for the leader and itself.
     pub reachable: bool,
     /// Whether the member is the leader.
     pub is_leader: bool,
+}
+
+/// Why a voter is not healthy, as observed by the leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberFault {
+    /// It neither responds to the leader nor calls it.
+    Unreachable,
+    /// It calls other members, but they cannot call it.
+    RejectsConnections,
+    /// It receives the log, but cannot call the leader.
+    CannotReachLeader,
+    /// A write to its log has been in progress for seconds.
+    DiskStalled,
+    /// It responds to heartbeats, but its log does not advance.
+    NotReplicating,
+    /// A second process claims its Raft ID.
+    Cloned {
+        /// Address of the clone as `host:port`.
+        addr: String,
+    },
+    /// It recently started from an earlier image of its disk, and is replicating again.
+    Reverted,
 }
 
 /// Progress and disk usage of a replica.

@@ -20,7 +20,7 @@ use swarm_api::Node;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
 use swarm_disk::InsufficientSpace;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -30,7 +30,7 @@ use crate::disk::platform::Platform;
 use crate::disk::seal::Sealer;
 use crate::erased_arc::ErasedArc;
 use crate::error::StoreError;
-use crate::member::{Leadership, Member, MemberState, ReplicaMetrics};
+use crate::member::{Leadership, Member, MemberFault, MemberState, ReplicaMetrics};
 use crate::offline::archive::ArchiveMeta;
 use crate::raft::admission::DiskAdmission;
 use crate::raft::consensus::Consensus;
@@ -40,11 +40,12 @@ use crate::raft::election_timer::timeouts::{
 };
 use crate::raft::log::Log;
 use crate::raft::network::PeerFactory;
+use crate::raft::peers::{Peers, Startup};
 use crate::raft::runtime::RaftRuntime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::wire::Identity;
-use crate::raft::{NodeAddress, Raft, Types, WITHOUT_PRE_VOTE, failover};
+use crate::raft::{NodeAddress, Raft, Types, WITHOUT_PRE_VOTE, failover, health, read_index};
 use crate::store::Store;
 use crate::tables::apply::PrecomputedCell;
 use crate::tables::subscription::Publisher;
@@ -147,6 +148,8 @@ impl ReplicaConfig {
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             // The persisted commit index may be stale, so a restarted leader must be re-elected.
             enable_leader_restore: Some(false),
+            // Send the log again to a follower whose disk was reverted. `reversion` keeps it safe.
+            allow_log_reversion: Some(true),
             ..Config::default()
         };
         config
@@ -295,7 +298,8 @@ impl Replica {
             election_range: inner.config.election_range,
         };
         let timer = ElectionTimer::new(timeouts, platform.clone());
-        let network = PeerFactory { transport, platform, timer: timer.clone() };
+        let peers = Arc::new(Peers::new(raft_id, transport, inner.log.clone(), timer.clone()));
+        let network = PeerFactory { peers: Arc::clone(&peers), platform, timer: timer.clone() };
 
         let config = Arc::new(inner.config.raft_config()?);
         let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);
@@ -304,12 +308,18 @@ impl Replica {
         let raft = started.map_err(fatal_error)?;
         let was_in_group = raft.is_initialized().await.map_err(fatal_error)?;
 
+        let (readers, read_queue) = mpsc::channel(read_index::MAX_BATCH);
         let consensus = ErasedArc::new(Consensus {
             raft,
             raft_id,
+            addr: inner.config.addr.clone(),
             was_in_group,
             admission: inner.admission.clone(),
             timer: timer.clone(),
+            peers,
+            replication: parking_lot::Mutex::default(),
+            readers,
+            leader_changed: Notify::new(),
             commit_timeout: inner.config.commit_timeout,
         });
 
@@ -319,6 +329,8 @@ impl Replica {
 
         self.spawn_on_raft_runtime(timer.run(consensus.raft.clone()));
         self.spawn_on_raft_runtime(failover::run(consensus.clone(), Arc::clone(&inner.transport)));
+        self.spawn_on_raft_runtime(health::run(consensus.clone()));
+        self.spawn_on_raft_runtime(read_index::run(consensus.clone(), read_queue));
         self.spawn_monitor(consensus);
         Ok(())
     }
@@ -380,6 +392,34 @@ impl Replica {
     /// Waits until [`Store::view`] contains all writes acknowledged before this call. Leader only.
     pub async fn read_barrier(&self) -> Result<(), StoreError> {
         self.consensus()?.read_barrier().boxed().await
+    }
+
+    /// Like [`Self::read_barrier`], but also works on a follower, which asks the leader how far it
+    /// must apply the log. Concurrent calls share one request. Fails without a quorum, or if this
+    /// replica does not receive the log.
+    pub async fn catch_up(&self) -> Result<(), StoreError> {
+        self.consensus()?.catch_up().boxed().await
+    }
+
+    /// Returns the address of the original if this replica is a copy of one that is running. Waits
+    /// until the other members have been asked, which takes at most a few seconds after a start. A
+    /// clone neither votes nor reports a leader.
+    pub async fn clone_of(&self) -> Option<String> {
+        let peers = &self.0.consensus.get()?.peers;
+        let mut startup = peers.startup.subscribe();
+        // The sender belongs to `peers`, so the wait cannot fail.
+        let _ = startup.wait_for(|startup| *startup == Startup::Done).await;
+        self.known_original()
+    }
+
+    /// Like [`Self::clone_of`], but does not wait.
+    pub fn known_original(&self) -> Option<String> {
+        self.0.consensus.get()?.peers.state().original_addr.clone()
+    }
+
+    /// Returns the faults of the voters. Empty unless this replica is the leader.
+    pub fn faults(&self) -> Vec<(Member, MemberFault)> {
+        self.0.consensus.get().map(|c| c.faults()).unwrap_or_default()
     }
 
     /// Adds a member as a learner and promotes it to voter once it has caught up, waiting at most

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::disk::platform::Platform;
 use crate::raft::snapshot::encode_chunks;
-use crate::raft::wire::{WireAppendRequest, WireTransferRequest, WireVoteRequest};
+use crate::raft::wire::{Envelope, WireAppendRequest, WireTransferRequest, WireVoteRequest};
 use crate::replica::ReplicaConfig;
 use crate::tables::view::View;
 use crate::transport::RaftRpc;
@@ -87,6 +87,10 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             let target = call.target;
             let description = "leadership transfer request".to_owned();
             Some(RpcSummary { target, term: 0, leader: None, description })
+        }
+        RaftRpc::Probe => {
+            let target = Envelope::decode(body).ok()?.status?.target;
+            Some(RpcSummary { target, term: 0, leader: None, description: "probe".to_owned() })
         }
     }
 }

@@ -76,7 +76,7 @@ impl Store {
     }
 
     /// Returns the latest locally applied view. It may be stale on a follower; see
-    /// [`crate::Replica::read_barrier`].
+    /// [`crate::Replica::catch_up`].
     pub fn view(&self) -> View {
         self.0.publisher.view()
     }

@@ -16,6 +16,8 @@ pub enum RaftRpc {
     Vote,
     /// Transfers leadership to the target.
     TransferLeader,
+    /// Checks that the target can be called, and asks for its role or the read index.
+    Probe,
 }
 
 /// Ordered stream of snapshot chunks. Each chunk is at most [`crate::CHUNK_BYTES`] plus framing

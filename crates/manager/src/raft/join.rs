@@ -127,6 +127,12 @@ impl Joiner {
     /// Runs one join round: announces this manager's address if it changed, then sends join
     /// requests.
     async fn try_join(&self, raft_id: u64) -> Result<(), JoinError> {
+        // To the other managers, a clone looks like a manager that has moved. If it announced its
+        // address, it would take the place of the original.
+        if let Some(original_addr) = self.replica.clone_of().await {
+            return Err(JoinError::Cloned { original_addr });
+        }
+
         let group = self.replica.watch_members().borrow().clone();
         let committed_addr = group.iter().find(|m| m.raft_id == raft_id).map(|m| m.addr.clone());
         let moved_from = committed_addr.filter(|addr| *addr != self.announcer.advertise_addr);
@@ -253,6 +259,8 @@ enum JoinError {
     Isolated { attempts: String },
     #[error("this manager has not joined the Raft group yet{attempts}")]
     NotJoined { attempts: String },
+    #[error("this host is a copy of the manager that runs at {original_addr}")]
+    Cloned { original_addr: String },
 }
 
 /// Classifies a failed join round.

@@ -97,6 +97,12 @@ impl NotReadyReason {
         if let Some(reason) = self.fatal_error.borrow().clone() {
             return reason;
         }
+        if let Some(original_addr) = self.replica.known_original() {
+            return format!(
+                "this host is a copy of the manager that runs at {original_addr}: to make it a \
+                 new node, run 'swarmctl leave --force' and 'swarmctl join'"
+            );
+        }
         if let Some(reason) = self.join_status.borrow().clone() {
             return reason;
         }
@@ -108,7 +114,8 @@ impl NotReadyReason {
         let view = self.replica.store().view();
 
         let mut unreachable = Vec::new();
-        for member in &group {
+        // A manager that has moved calls its own former address, which is expected to fail.
+        for member in group.iter().filter(|member| Some(member.raft_id) != self.replica.raft_id()) {
             let Some(PeerFailure { addr, reason }) = self.peer_failures.get(&member.node_id) else {
                 continue;
             };

@@ -83,6 +83,7 @@ impl Transport for PeerTransport {
                 RaftRpc::Append => client.append(envelope).await,
                 RaftRpc::Vote => client.vote(envelope).await,
                 RaftRpc::TransferLeader => client.transfer_leader(envelope).await,
+                RaftRpc::Probe => client.probe(envelope).await,
             };
             Self::finish_call(call, response)
         })
@@ -165,6 +166,13 @@ impl raft_server::Raft for RaftService {
         request: Request<RaftEnvelope>,
     ) -> Result<Response<RaftEnvelope>, Status> {
         self.handle(request, RaftRpc::TransferLeader).await
+    }
+
+    async fn probe(
+        &self,
+        request: Request<RaftEnvelope>,
+    ) -> Result<Response<RaftEnvelope>, Status> {
+        self.handle(request, RaftRpc::Probe).await
     }
 
     async fn install_snapshot(

@@ -128,7 +128,8 @@ impl QuorumImpact {
 async fn manager_after_role_change(member: &Member) -> Option<(Manager, QuorumImpact)> {
     let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
     loop {
-        let manager = member.manager().await?;
+        // A clone leaves like a worker, because it would otherwise remove the original.
+        let manager = member.manager().await.filter(|manager| !manager.is_clone())?;
         let impact = QuorumImpact::compute(&manager, &member.identity().node_id).await;
         if !impact.is_role_changing || timeout_at(deadline, sleep(RETRY_DELAY)).await.is_err() {
             return Some((manager, impact));

@@ -55,6 +55,8 @@ const PEER_SERVICES: [&str; 5] = [
 const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view \
                              or modify cluster state. Please run this command on a manager node or \
                              promote the current node to a manager.";
+const CLONE: &str =
+    "this host is a copy of another node: run 'swarmctl leave' and 'swarmctl join' to use it";
 const MANAGER_STARTING: &str = "the manager on this node is starting";
 /// Delay before retrying a failed role change.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -97,7 +99,11 @@ impl Member {
         let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
 
-        if member.identity().role == NodeRole::Manager {
+        // The manager of a known clone would take over if the original happened to be down now.
+        let is_clone = member.session().borrow().is_clone;
+        if is_clone {
+            host.manager_routes.reject_with(CLONE);
+        } else if member.identity().role == NodeRole::Manager {
             let result = member.inner.start_manager(Mode::Restart { manager_addrs }).await;
             result.with_context(|| {
                 format!(

@@ -22,6 +22,7 @@ const CHUNK: u8 = 4;
 const END: u8 = 5;
 const RESPONSE: u8 = 6;
 const FAILURE: u8 = 7;
+const PROBE: u8 = 8;
 
 /// TCP transport with a pool of idle connections per address.
 #[derive(Default)]
@@ -87,6 +88,7 @@ impl Transport for TcpTransport {
             RaftRpc::Append => APPEND,
             RaftRpc::Vote => VOTE,
             RaftRpc::TransferLeader => TRANSFER,
+            RaftRpc::Probe => PROBE,
         };
         Box::pin(async move {
             let to_transport_error = |e: io::Error| unreachable_error(target, &e);
@@ -131,6 +133,7 @@ async fn serve_connection(mut stream: TcpStream, replica: &Replica) -> io::Resul
             APPEND => replica.handle_rpc(RaftRpc::Append, &body).await,
             VOTE => replica.handle_rpc(RaftRpc::Vote, &body).await,
             TRANSFER => replica.handle_rpc(RaftRpc::TransferLeader, &body).await,
+            PROBE => replica.handle_rpc(RaftRpc::Probe, &body).await,
             _ => receive_snapshot(&mut stream, replica).await?,
         };
         match response {

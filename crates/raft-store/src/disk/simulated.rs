@@ -35,6 +35,8 @@ struct DiskState {
     latency: LatencyFn,
     powered_off: bool,
     ignores_sync: bool,
+    /// Whether syncs do not complete.
+    is_stalled: bool,
     space: Space,
 }
 
@@ -56,7 +58,7 @@ impl Space {
     }
 }
 
-/// Retry interval for writes on a full disk.
+/// Retry interval for writes on a full or stalled disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 impl SimulatedDisk {
@@ -76,6 +78,11 @@ impl SimulatedDisk {
     /// removes the limit.
     pub fn set_free_space(&self, available: Option<usize>) {
         self.state().space.available = available;
+    }
+
+    /// Suspends or resumes the completion of syncs.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.state().is_stalled = is_stalled;
     }
 
     /// Returns the free space, assuming a total size of 1 GiB.
@@ -114,6 +121,7 @@ impl SimulatedDisk {
             latency,
             powered_off: false,
             ignores_sync: false,
+            is_stalled: false,
             space: Space::default(),
         };
         Self(Arc::new(Mutex::new(state)))
@@ -127,10 +135,19 @@ impl SimulatedDisk {
     /// after a reboot: persisted data is intact, and other writes are randomly applied, lost or
     /// torn.
     pub fn cut_power(&self, rng: &mut StdRng, latency: LatencyFn) -> SimulatedDisk {
-        let mut state = self.state();
-        state.powered_off = true;
-        state.database_file.power_off();
+        {
+            let mut state = self.state();
+            state.powered_off = true;
+            state.is_stalled = false;
+            state.database_file.power_off();
+        }
+        self.image(rng, latency)
+    }
 
+    /// Returns a copy of the disk as it would be after a power loss, like the snapshot of a virtual
+    /// machine. This disk is not affected.
+    pub fn image(&self, rng: &mut StdRng, latency: LatencyFn) -> SimulatedDisk {
+        let state = self.state();
         let image = state.database_file.crash_image(rng);
         let mut files = state.files.clone();
         // Replacements are persisted in order, so losing one also loses all later ones.
@@ -190,6 +207,9 @@ impl SimulatedDisk {
     pub(crate) async fn persist(&self) -> io::Result<()> {
         let delay = (self.state().latency)();
         tokio::time::sleep(delay).await;
+        while self.state().is_stalled {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
 
         let mut state = self.state();
         check_power(&state)?;

@@ -2,6 +2,7 @@
 //! and member reachability.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -11,11 +12,16 @@ use openraft::errors::{
 use openraft::impls::ProgressResponder;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::admission::DiskAdmission;
 use super::election_timer::ElectionTimer;
-use super::{Command, Raft, Types};
+use super::health::Replication;
+use super::peers::Peers;
+use super::read_index::Reader;
+use super::{Command, LogId, Raft, Types};
 use crate::error::StoreError;
 use crate::member::{Leadership, Member, MemberState};
 use crate::quorum::QuorumStatus;
@@ -27,11 +33,19 @@ pub(crate) const STOPPED_MESSAGE: &str = "the raft core has stopped";
 pub(crate) struct Consensus {
     pub(crate) raft: Raft,
     pub(crate) raft_id: u64,
+    /// Address that this member advertises, which may not be in the membership yet.
+    pub(crate) addr: String,
     /// Whether the log on disk already belonged to a group when it was opened.
     pub(crate) was_in_group: bool,
     /// Disk space checks for proposals.
     pub(crate) admission: DiskAdmission,
     pub(crate) timer: ElectionTimer,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) replication: Mutex<Replication>,
+    /// Queue of the reads that need an index from the leader.
+    pub(crate) readers: mpsc::Sender<Reader>,
+    /// Notified if [`Self::leadership`] may have changed although the core's metrics have not.
+    pub(crate) leader_changed: Notify,
     /// Maximum time that a write or read waits for a majority.
     pub(crate) commit_timeout: Duration,
 }
@@ -47,6 +61,10 @@ pub(crate) enum ProposeError {
 impl Consensus {
     pub(crate) fn metrics(&self) -> RaftMetrics<Types> {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    pub(crate) fn current_term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
     }
 
     /// Returns whether this replica has ever received a membership.
@@ -141,25 +159,25 @@ impl Consensus {
 
     /// Waits until all writes acknowledged before this call are applied locally.
     pub(crate) async fn read_barrier(&self) -> Result<(), StoreError> {
-        self.read_barrier_term().await.map(|_| ())
+        self.confirm_read().await.map(|_| ())
     }
 
     /// Confirms, without writing, that this replica has been the only leader since `term`.
     pub(crate) async fn confirm_leadership(&self, term: u64) -> Result<(), ProposeError> {
-        match self.read_barrier_term().await {
-            Ok(current_term) if current_term == term => Ok(()),
+        match self.confirm_read().await {
+            Ok(read_index) if read_index.leader_id.term == term => Ok(()),
             // Leadership was lost and regained.
             Ok(_) => Err(ProposeError::Retry(StoreError::Rejected("raft term changed".into()))),
             Err(error) => Err(ProposeError::Failed(error)),
         }
     }
 
-    /// Like [`Self::read_barrier`], but returns the leader's term.
-    async fn read_barrier_term(&self) -> Result<u64, StoreError> {
+    /// Like [`Self::read_barrier`], but returns the read index. It carries the term of the leader
+    /// that issued it.
+    pub(crate) async fn confirm_read(&self) -> Result<LogId, StoreError> {
         let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         match timeout(self.commit_timeout, read).await {
-            // The read index carries the term of the leader that issued it.
-            Ok(Ok(read)) => Ok(read.log_id().leader_id.term),
+            Ok(Ok(read)) => Ok(*read.log_id()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(self.not_leader_error(&forward))
             }
@@ -210,6 +228,15 @@ impl Consensus {
 
     /// Returns all members, ordered by Raft ID.
     pub(crate) fn member_states(&self) -> Vec<MemberState> {
+        let mut states = self.responsive_members();
+        for state in &mut states {
+            state.reachable &= !self.is_stuck(state.member.raft_id);
+        }
+        states
+    }
+
+    /// Like [`Self::member_states`], but a member is reachable if it only answers heartbeats.
+    pub(crate) fn responsive_members(&self) -> Vec<MemberState> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
 
@@ -247,13 +274,27 @@ impl Consensus {
     }
 
     /// Returns the leadership status. This replica is only reported as the leader while a majority
-    /// responds to it.
+    /// responds to it, and another member only while it sends heartbeats or responds to probes.
     pub(crate) fn leadership(&self) -> Leadership {
-        // Get the lease duration first. The timer borrows the metrics while it holds its own lock,
+        // Query the timer first. It borrows the metrics while it holds its own lock,
         // so taking that lock while the metrics are borrowed here could deadlock.
         let lease = self.timer.lease_duration();
+        let has_timer_expired = self.timer.has_expired();
+        let found = self.peers.state().found_leader.clone();
+        let is_clone = self.peers.state().original_addr.is_some();
+
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
+        let term = metrics.current_term;
+        if is_clone {
+            return Leadership { term, leader: None, is_leader: false };
+        }
+
+        // The core of a member with a stalled disk or a closed port does not learn of a new term.
+        let found = found.filter(|found| found.term >= term);
+        if let Some(found) = found.as_ref().filter(|found| found.term > term) {
+            return Leadership { term, leader: Some(found.member.clone()), is_leader: false };
+        }
 
         let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
         let has_quorum_ack = is_sole_voter
@@ -263,9 +304,14 @@ impl Consensus {
                 .is_some_and(|acked_at| acked_at.elapsed() < lease);
 
         let is_leader = is_elected(&metrics) && is_caught_up(&metrics) && has_quorum_ack;
-        let has_remote_leader = metrics.current_leader.is_some_and(|id| id != self.raft_id);
-        let leader = if is_leader || has_remote_leader { current_leader(&metrics) } else { None };
-        Leadership { term: metrics.current_term, leader, is_leader }
+        let is_following =
+            !has_timer_expired && metrics.current_leader.is_some_and(|id| id != self.raft_id);
+        let leader = if is_leader || is_following {
+            current_leader(&metrics)
+        } else {
+            found.map(|found| found.member)
+        };
+        Leadership { term, leader, is_leader }
     }
 }
 

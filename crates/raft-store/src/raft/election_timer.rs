@@ -116,6 +116,25 @@ impl ElectionTimer {
         }
     }
 
+    /// Returns whether the election timeout has passed since the last contact from a leader.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.0.state.lock().follower.has_expired()
+    }
+
+    /// Returns the current election timeout, which grows on a slow network or a busy host.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.0.state.lock().election_timeout()
+    }
+
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.0.state.lock().timeouts.heartbeat_interval
+    }
+
+    /// Sleeps for at least `duration`, and longer on a simulated host that is short of CPU time.
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        self.0.platform.sleep(duration).await;
+    }
+
     /// Returns the election timeout to request in a heartbeat, or `None` if heartbeats are paused.
     pub(crate) fn timeout_to_request(&self) -> Option<Duration> {
         let state = self.0.state.lock();

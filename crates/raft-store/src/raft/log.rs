@@ -15,16 +15,19 @@ use std::ops::{Bound, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use self::change::Change;
 use self::sizes::EntrySizes;
 use self::writer::{Job, Writer};
+use super::reversion::Progress;
 use super::wire::{EntryRecord, Identity, LogIdRecord, VoteRecord};
 use super::{Entry, LogId, Types, Vote};
 use crate::disk::database::{LogBackend, WriteOp};
@@ -89,9 +92,15 @@ struct Tail {
     /// Whether `committed` has changed since it was persisted. It is written with the next batch
     /// and never triggers an fsync.
     committed_dirty: bool,
+    /// Start of the batch that is being written, if any.
+    writing_since: Option<Instant>,
 }
 
 impl Tail {
+    fn vote_term(&self) -> u64 {
+        self.vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
     fn push(&mut self, entry: Entry) {
         self.cached_bytes += entry_size(&entry);
         self.sizes.push(entry.log_id.index, entry_size(&entry));
@@ -224,6 +233,30 @@ impl Log {
     /// Returns the index of the last purged entry.
     pub(crate) fn purged_index(&self) -> Option<u64> {
         self.0.tail().purged.map(|log_id| log_id.index)
+    }
+
+    /// Returns the term of the vote and the last entry, which may not be durable yet.
+    pub(crate) fn progress(&self) -> Progress {
+        let tail = self.0.tail();
+        Progress { term: tail.vote_term(), last: tail.last_log_id }
+    }
+
+    /// Like [`Self::progress`], but without the entries that a power failure would lose.
+    pub(crate) fn durable_progress(&self) -> Progress {
+        let tail = self.0.tail();
+        // The cache can lack that entry, in which case the result understates the progress.
+        let last_durable = tail.entries.range(..tail.durable_end).next_back();
+        Progress { term: tail.vote_term(), last: last_durable.map(|(_, entry)| entry.log_id) }
+    }
+
+    /// Returns the index of the first entry that is not durable.
+    pub(crate) fn durable_end(&self) -> u64 {
+        self.0.tail().durable_end
+    }
+
+    /// Returns for how long the current write has been in progress, or zero if there is none.
+    pub(crate) fn write_duration(&self) -> Duration {
+        self.0.tail().writing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Returns the total size in bytes of all entries.

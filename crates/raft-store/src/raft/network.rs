@@ -1,4 +1,4 @@
-//! Raft RPC client on top of the [`Transport`] provided by the manager.
+//! Raft RPC client on top of the transport that the manager provides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use openraft::raft::{
 use prost::Message;
 
 use super::election_timer::ElectionTimer;
+use super::peers::Peers;
 use super::snapshot::{encode_chunks, item_count};
 use super::state_machine::StateSnapshot;
 use super::wire;
@@ -24,7 +25,7 @@ use super::wire::{
 use super::{NodeAddress, Snapshot, SnapshotMeta, Types, Vote};
 use crate::disk::platform::{ChunkSink, Platform};
 use crate::member::Member;
-use crate::transport::{RaftRpc, Transport, TransportError};
+use crate::transport::{RaftRpc, TransportError};
 
 /// Minimum timeout for RPCs with entries, which wait for the target's disk and take longer than
 /// heartbeats.
@@ -32,7 +33,7 @@ const ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Factory for [`Peer`] clients.
 pub(crate) struct PeerFactory {
-    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) platform: Platform,
     pub(crate) timer: ElectionTimer,
 }
@@ -42,7 +43,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
 
     async fn new_client(&mut self, target: u64, address: &NodeAddress) -> Peer {
         Peer {
-            transport: Arc::clone(&self.transport),
+            peers: Arc::clone(&self.peers),
             platform: self.platform.clone(),
             target: address.member(target),
             timer: None,
@@ -57,7 +58,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
 
 /// RPC client for one remote replica.
 pub(crate) struct Peer {
-    transport: Arc<dyn Transport>,
+    peers: Arc<Peers>,
     platform: Platform,
     target: Member,
     /// Only set for the heartbeat client, whose requests carry the election timeout.
@@ -73,11 +74,29 @@ impl Peer {
         body: Vec<u8>,
         timeout: Duration,
     ) -> RpcResult<M> {
-        let call = self.transport.call(&self.target, rpc, body);
+        let call = self.peers.call(&self.target, rpc, body);
         let response = tokio::time::timeout(timeout, call).await;
         let response =
             response.map_err(|_| self.timeout_error(timeout))?.map_err(transport_error)?;
         wire::decode(&response, "response").map_err(decode_error)
+    }
+
+    /// Asks for a vote, unless this member may not vote for itself.
+    async fn request_vote(
+        &self,
+        request: &VoteRequest<Types>,
+        call: WireVoteRequest,
+        timeout: Duration,
+    ) -> RpcResult<VoteResponse<Types>> {
+        let term = request.vote.leader_id.term;
+        if !self.peers.allows_vote(term, request.last_log_id, call.pre_vote).await {
+            let text = "this manager cannot be a candidate, because it is reverted or a clone";
+            return Err(RPCError::Network(NetworkError::from_string(text)));
+        }
+
+        let response: WireVoteResponse =
+            self.call(RaftRpc::Vote, call.encode_to_vec(), timeout).await?;
+        response.into_response().map_err(decode_error)
     }
 
     fn timeout_error(&self, timeout: Duration) -> RPCError<Types> {
@@ -135,9 +154,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
-        let body = WireVoteRequest::new(self.target.raft_id, &request).encode_to_vec();
-        let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        response.into_response().map_err(decode_error)
+        let call = WireVoteRequest::new(self.target.raft_id, &request);
+        self.request_vote(&request, call, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -145,9 +163,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
-        let body = WireVoteRequest::pre_vote(self.target.raft_id, &request).encode_to_vec();
-        let response: WireVoteResponse = self.call(RaftRpc::Vote, body, option.hard_ttl()).await?;
-        response.into_response().map_err(decode_error)
+        let call = WireVoteRequest::pre_vote(self.target.raft_id, &request);
+        self.request_vote(&request, call, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -158,6 +175,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let target = self.target.raft_id;
+        let _transfer = self.peers.begin_snapshot(target);
         let Snapshot { meta, snapshot } = snapshot;
         let stream = self.platform.stream_chunks(move |sink: ChunkSink<'_>| {
             send_frames(sink, target, &vote, &meta, &snapshot)
@@ -168,7 +186,7 @@ impl RaftNetworkV2<Types> for Peer {
             closed = cancel => return Err(closed.into()),
             response = tokio::time::timeout(
                 rpc_timeout,
-                self.transport.install_snapshot(&self.target, stream),
+                self.peers.transport.install_snapshot(&self.target, stream),
             ) => response.map_err(|_| self.timeout_error(rpc_timeout))?.map_err(transport_error)?,
         };
 

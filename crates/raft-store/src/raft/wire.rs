@@ -16,6 +16,7 @@ use prost::bytes::Bytes;
 use swarm_api::id::IdBuf;
 use swarm_api::{Object, RaftMember};
 
+use super::reversion::Progress;
 use super::{
     Command, Entry, LogId, Membership, NodeAddress, SnapshotMeta, StoredMembership, Types, Vote,
 };
@@ -173,6 +174,90 @@ pub(crate) struct WireTransferResponse {
     pub(crate) actual_last: Option<LogIdRecord>,
 }
 
+/// Suffix of every request and response except snapshots. Protobuf merges concatenated messages,
+/// so no RPC message may use its tag.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Envelope {
+    #[prost(message, optional, tag = "15")]
+    pub(crate) status: Option<PeerStatus>,
+}
+
+/// The state of the sender of a message.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct PeerStatus {
+    #[prost(uint64, tag = "1")]
+    pub(crate) raft_id: u64,
+    /// Raft ID of the recipient.
+    #[prost(uint64, tag = "2")]
+    pub(crate) target: u64,
+    /// What the sender has on its disk.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) progress: Option<ProgressRecord>,
+    /// The highest progress that the recipient has reported to the sender.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) seen: Option<ProgressRecord>,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) complaint: Option<LeaderComplaint>,
+    #[prost(bool, tag = "6")]
+    pub(crate) is_disk_stalled: bool,
+    #[prost(bool, tag = "7")]
+    pub(crate) was_reverted: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct ProgressRecord {
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) last: Option<LogIdRecord>,
+}
+
+/// A follower's report that it cannot call the leader of a term.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeaderComplaint {
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    /// Raft IDs of the members that it can call.
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) reachable: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct WireProbeRequest {
+    #[prost(bool, tag = "1")]
+    pub(crate) wants_read_index: bool,
+    /// Set to ask whether the sender is a clone.
+    #[prost(message, optional, tag = "2")]
+    pub(crate) origin: Option<ProbeOrigin>,
+}
+
+/// The process that sends a probe.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ProbeOrigin {
+    #[prost(uint64, tag = "1")]
+    pub(crate) instance: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) addr: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct WireProbeResponse {
+    #[prost(uint64, tag = "1")]
+    pub(crate) instance: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    /// Whether the recipient leads, and a majority responds to it.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_leader: bool,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) last_log_id: Option<LogIdRecord>,
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) read_index: Option<u64>,
+    /// If the sender of the probe is a clone, the address of the original.
+    #[prost(string, optional, tag = "6")]
+    pub(crate) original_addr: Option<String>,
+}
+
 /// Log position and membership of a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotHeader {
@@ -258,6 +343,18 @@ impl From<&LogId> for LogIdRecord {
 impl From<LogIdRecord> for LogId {
     fn from(position: LogIdRecord) -> Self {
         LogId::new(CommittedLeaderId::new(position.term), position.index)
+    }
+}
+
+impl From<Progress> for ProgressRecord {
+    fn from(progress: Progress) -> Self {
+        Self { term: progress.term, last: progress.last.as_ref().map(Into::into) }
+    }
+}
+
+impl From<ProgressRecord> for Progress {
+    fn from(record: ProgressRecord) -> Self {
+        Self { term: record.term, last: record.last.map(Into::into) }
     }
 }
 

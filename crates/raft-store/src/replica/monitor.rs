@@ -99,6 +99,7 @@ impl Monitor {
             is_core_running = tokio::select! {
                 biased;
                 changed = metrics.changed() => changed.is_ok(),
+                () = self.consensus.leader_changed.notified() => true,
                 () = tokio::time::sleep(self.lease_check_interval), if lease_can_expire => true,
             };
         };

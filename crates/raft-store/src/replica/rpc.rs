@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use openraft::raft::AppendEntriesResponse;
 use prost::Message;
 use swarm_api::Node;
 use swarm_api::id::Id;
@@ -11,13 +12,13 @@ use tokio_stream::StreamExt;
 
 use super::{Replica, fatal_error};
 use crate::error::StoreError;
-use crate::raft::Snapshot;
+use crate::raft::{Snapshot, Types, Vote};
 use crate::raft::consensus::Consensus;
 use crate::raft::snapshot::SnapshotDecoder;
 use crate::raft::state_machine::StateSnapshot;
 use crate::raft::wire;
 use crate::raft::wire::{
-    SnapshotFrame, VoteRecord, WireAppendRequest, WireAppendResponse, WireError,
+    Envelope, SnapshotFrame, VoteRecord, WireAppendRequest, WireAppendResponse, WireError,
     WireSnapshotResponse, WireTransferRequest, WireTransferResponse, WireVoteRequest,
     WireVoteResponse,
 };
@@ -58,11 +59,28 @@ impl Replica {
         rpc: RaftRpc,
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
-        match rpc {
-            RaftRpc::Append => self.handle_append(from, body).await,
-            RaftRpc::Vote => self.handle_vote(from, body).await,
-            RaftRpc::TransferLeader => self.handle_transfer(from, body).await,
+        let Envelope { status } = wire::decode(body, "status")?;
+        if let Some(status) = &status {
+            let consensus = self.check_target(status.target)?;
+            self.check_member(from, status.raft_id)?;
+            consensus.peers.record_request(status);
         }
+
+        let mut response = match rpc {
+            RaftRpc::Append => self.handle_append(from, body).await?,
+            RaftRpc::Vote => self.handle_vote(from, body).await?,
+            RaftRpc::TransferLeader => self.handle_transfer(from, body).await?,
+            RaftRpc::Probe => {
+                let sender = status.as_ref().ok_or(WireError("probe"))?.raft_id;
+                let request = wire::decode(body, "probe")?;
+                self.consensus()?.handle_probe(sender, request).await?.encode_to_vec()
+            }
+        };
+
+        if let Some(status) = status {
+            self.consensus()?.peers.attach_status(status.raft_id, &mut response);
+        }
+        Ok(response)
     }
 
     async fn handle_append(
@@ -76,6 +94,11 @@ impl Replica {
 
         let heartbeat = call.heartbeat;
         let request = call.into_request()?;
+        if let Some(vote) = forgotten_vote(consensus, &request.vote).await {
+            let response = AppendEntriesResponse::<Types>::HigherVote(vote);
+            return Ok(WireAppendResponse::from(response).encode_to_vec());
+        }
+
         let timeout = heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
         consensus.record_contact(&request.vote, timeout);
 
@@ -101,6 +124,14 @@ impl Replica {
         let consensus = self.check_target(call.target)?;
         self.check_sender(from, call.vote)?;
         let request = call.into_request()?;
+
+        let term = request.vote.leader_id.term;
+        if !consensus.peers.allows_vote(term, request.last_log_id, call.pre_vote).await {
+            return Err(StoreError::Rejected(format!(
+                "manager {} abstains until it has restored the state that its disk has lost",
+                self.0.config.node_id
+            )));
+        }
 
         if call.pre_vote {
             let response = consensus.raft.pre_vote(request).await.map_err(fatal_error)?;
@@ -164,6 +195,10 @@ impl Replica {
         self.check_sender(from, begin.vote)?;
 
         let vote = wire::required_vote(begin.vote)?;
+        if let Some(vote) = forgotten_vote(consensus, &vote).await {
+            return Ok(WireSnapshotResponse { vote: Some((&vote).into()) }.encode_to_vec());
+        }
+
         let header = begin.header.ok_or(WireError("snapshot"))?;
         let version = header.version;
         let meta = header.into_meta()?;
@@ -206,15 +241,19 @@ impl Replica {
         from: Option<&Id<Node>>,
         vote: Option<VoteRecord>,
     ) -> Result<(), StoreError> {
-        let (Some(from), Some(vote)) = (from, vote) else { return Ok(()) };
+        vote.map_or(Ok(()), |vote| self.check_member(from, vote.raft_id))
+    }
+
+    fn check_member(&self, from: Option<&Id<Node>>, raft_id: u64) -> Result<(), StoreError> {
+        let Some(from) = from else { return Ok(()) };
         let group = self.0.group_members.borrow();
-        match group.iter().find(|m| m.raft_id == vote.raft_id) {
+        match group.iter().find(|m| m.raft_id == raft_id) {
             Some(member) if member.node_id == from => Ok(()),
             Some(member) => Err(StoreError::Rejected(format!(
                 "node {from} attempted to impersonate manager {}",
                 member.node_id
             ))),
-            None if self.0.removed_members.contains(vote.raft_id) => {
+            None if self.0.removed_members.contains(raft_id) => {
                 Err(StoreError::Rejected(format!("node {from} was removed from the raft group")))
             }
             None => Ok(()),
@@ -237,6 +276,14 @@ impl Replica {
             ))),
         }
     }
+}
+
+/// Returns a vote that supersedes the `leader` if this member was in a later term before its disk
+/// was reverted. The core has forgotten that term, and would follow the deposed leader.
+async fn forgotten_vote(consensus: &Consensus, leader: &Vote) -> Option<Vote> {
+    consensus.peers.wait_until_admitted().await;
+    let term = consensus.peers.state().promises.forgotten_term()?;
+    (leader.leader_id.term < term).then(|| Vote::new(term, consensus.raft_id))
 }
 
 fn truncated_error() -> StoreError {

@@ -22,6 +22,7 @@ mod limits;
 mod memory_disk;
 mod power;
 mod recovery;
+mod reverted;
 mod rotation;
 
 const KEY: [u8; 32] = [9; 32];

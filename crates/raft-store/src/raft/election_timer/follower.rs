@@ -89,6 +89,11 @@ impl FollowerTimer {
                 < Timeouts::leader_stickiness(self.election_timeout)
     }
 
+    /// Returns whether the timer has expired since the last leader contact.
+    pub(super) fn has_expired(&self) -> bool {
+        self.election_attempts > 0
+    }
+
     pub(super) fn election_timeout(&self) -> Duration {
         self.election_timeout
     }

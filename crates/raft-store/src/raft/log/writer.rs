@@ -8,6 +8,7 @@ use openraft::storage::IOFlushed;
 use prost::Message;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::change::Change;
 use super::{COMMITTED_RECORD, Shared, entry_context};
@@ -165,6 +166,8 @@ impl Writer {
 
     /// Collects the queued jobs into one batch.
     fn collect_batch(&self, first: Job, queue: &mut UnboundedReceiver<Job>) -> Batch {
+        self.set_writing_since(Some(Instant::now()));
+
         let mut batch = Batch::default();
         let mut seal_result = self.add_job(&mut batch, first);
         while seal_result.is_ok()
@@ -226,6 +229,7 @@ impl Writer {
 
     /// Notifies all waiters and returns the next action.
     fn finish(&mut self, batch: Batch, result: &io::Result<()>) -> Option<NextAction> {
+        self.set_writing_since(None);
         match result {
             Ok(()) => self.mark_durable(batch.last_index),
             Err(error) => self.fail(error),
@@ -258,6 +262,12 @@ impl Writer {
             batch.writes.push(change.seal(&shared.sealer)?);
         }
         Ok(())
+    }
+
+    fn set_writing_since(&self, since: Option<Instant>) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.tail().writing_since = since;
+        }
     }
 
     fn mark_durable(&self, last: Option<u64>) {

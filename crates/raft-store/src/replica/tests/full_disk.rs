@@ -194,7 +194,8 @@ async fn follower_with_full_disk_catches_up_later() {
     let group = cluster.start_group(3).await;
     disk.fill();
     assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));
-    let all_reachable = async || group[0].members().iter().all(|m| m.reachable);
+    let leader = group[0].consensus().unwrap();
+    let all_reachable = async || leader.responsive_members().iter().all(|m| m.reachable);
     wait_until("the full follower responds to heartbeats", all_reachable).await;
     assert!(group[2].watch_fatal_error().borrow().is_none());
     disk.free_space();

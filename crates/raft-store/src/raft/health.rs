@@ -1,0 +1,339 @@
+//! The health of the members, as judged by the leader.
+//!
+//! Heartbeats show only that a process runs. A follower is healthy if its log advances, and the
+//! leader if a majority can call it and its disk completes writes. An unhealthy leader hands over,
+//! but only if the other members can elect a successor without it. It cannot win the leadership
+//! back while it is broken, because its log then falls behind.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::errors::Fatal;
+
+use super::Types;
+use super::consensus::Consensus;
+use super::peers::PeerRecord;
+use crate::erased_arc::ErasedArc;
+use crate::member::{Member, MemberFault, MemberState};
+use crate::quorum::quorum;
+
+/// Time after which a lagging log that does not advance is stuck, in election timeouts.
+const STUCK_FACTOR: u32 = 5;
+/// Number of times that a former leader looks for its successor at the pace of heartbeats.
+const SUCCESSOR_PROBES: usize = 8;
+/// Time for which a peer's request is evidence that it runs. Longer than a round of probes.
+const RECENT_CALL: Duration = Duration::from_secs(15);
+
+/// The replication to each follower in one term.
+#[derive(Default)]
+pub(crate) struct Replication {
+    term: u64,
+    /// By Raft ID.
+    followers: BTreeMap<u64, Follower>,
+}
+
+/// The durations are sums of ticks, so that a pause of the leader does not count.
+#[derive(Debug, Clone, Copy, Default)]
+struct Follower {
+    match_index: Option<u64>,
+    /// Time for which it has answered heartbeats and lacked entries, but accepted none.
+    stuck_for: Duration,
+    /// Time for which it has been considered unreachable.
+    silent_for: Duration,
+}
+
+impl Follower {
+    fn tick(&mut self, tick: Duration, responds: bool, match_index: Option<u64>, last_index: u64) {
+        let is_stuck = responds && match_index == self.match_index && match_index < Some(last_index);
+        self.stuck_for = if is_stuck { self.stuck_for + tick } else { Duration::ZERO };
+        self.silent_for = if responds { Duration::ZERO } else { self.silent_for + tick };
+        self.match_index = match_index;
+    }
+}
+
+/// A reachable voter other than the leader.
+#[derive(Debug, Clone, Default)]
+struct Candidate {
+    raft_id: u64,
+    match_index: Option<u64>,
+    /// If it cannot call the leader, the number of other voters that it can call.
+    complaint: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Handover {
+    successor: u64,
+    reason: &'static str,
+}
+
+/// Decides whether the leader of `voter_count` voters hands over. If its disk is stalled,
+/// `stalled_at` is the first index that it has not written.
+fn decide(voter_count: usize, candidates: &[Candidate], stalled_at: Option<u64>) -> Option<Handover> {
+    let majority = quorum(voter_count);
+
+    let mut eligible: Vec<&Candidate> = Vec::new();
+    let reason = if let Some(index) = stalled_at {
+        // If the followers have not written the entry either, their disks are no better.
+        eligible.extend(candidates.iter().filter(|c| c.match_index >= Some(index)));
+        "its disk does not complete writes"
+    } else {
+        eligible.extend(candidates.iter().filter(|c| c.complaint.is_some()));
+        "a majority of the managers cannot connect to it"
+    };
+    if eligible.len() < majority {
+        return None;
+    }
+
+    // A follower that cannot call a majority could not win the election.
+    eligible.retain(|c| c.complaint.is_none_or(|reachable| reachable + 1 >= majority));
+    let successor = eligible.into_iter().max_by_key(|c| c.match_index)?;
+    Some(Handover { successor: successor.raft_id, reason })
+}
+
+/// Monitors the followers while this member leads, and probes its peers otherwise. Runs until the
+/// core stops.
+pub(crate) async fn run(consensus: ErasedArc<Consensus>) {
+    consensus.introduce().await;
+
+    let mut was_due = false;
+    loop {
+        if !consensus.leadership().is_leader {
+            was_due = false;
+            consensus.timer.sleep(consensus.timer.election_timeout()).await;
+            if !consensus.leadership().is_leader {
+                consensus.probe_as_follower().await;
+            }
+            continue;
+        }
+
+        if consensus.group_members().len() < 2 {
+            consensus.timer.sleep(consensus.timer.election_timeout()).await;
+            continue;
+        }
+        consensus.timer.sleep(consensus.timer.heartbeat_interval()).await;
+        consensus.track_replication();
+
+        // After a pause of this process, the disk seems stalled until its thread has run again, so
+        // the decision must hold for two ticks.
+        let handover = consensus.due_handover();
+        if let Some(handover) = handover.filter(|_| was_due)
+            && consensus.hand_over(handover).await.is_err()
+        {
+            return;
+        }
+        was_due = handover.is_some();
+    }
+}
+
+impl Consensus {
+    fn track_replication(&self) {
+        let tick = self.timer.heartbeat_interval();
+        let members = self.responsive_members();
+        let match_indexes = self.match_indexes();
+        let last_index = self.last_log_index();
+        let term = self.current_term();
+
+        // A snapshot can take minutes, and the log advances only at its end.
+        let mut receiving = Vec::new();
+        for state in members.iter().filter(|state| state.reachable) {
+            if self.peers.is_sending_snapshot(state.member.raft_id) {
+                receiving.push(state.member.raft_id);
+            }
+        }
+
+        let is_member = |id: &u64| members.iter().any(|state| state.member.raft_id == *id);
+        self.peers.state().records.retain(|id, _| is_member(id));
+
+        let mut replication = self.replication.lock();
+        if replication.term != term {
+            *replication = Replication { term, ..Replication::default() };
+        }
+        replication.followers.retain(|id, _| is_member(id));
+
+        for state in members.iter().filter(|state| !state.is_leader) {
+            let id = state.member.raft_id;
+            let tick = if receiving.contains(&id) { Duration::ZERO } else { tick };
+            let follower = replication.followers.entry(id).or_default();
+            follower.tick(tick, state.reachable, match_indexes.get(&id).copied(), last_index);
+        }
+    }
+
+    fn follower(&self, raft_id: u64) -> Follower {
+        let term = self.current_term();
+        let replication = self.replication.lock();
+        let follower = replication.followers.get(&raft_id).filter(|_| replication.term == term);
+        follower.copied().unwrap_or_default()
+    }
+
+    /// Returns whether a member answers heartbeats, but has not accepted entries for seconds.
+    pub(crate) fn is_stuck(&self, raft_id: u64) -> bool {
+        self.follower(raft_id).stuck_for >= self.timer.election_timeout() * STUCK_FACTOR
+    }
+
+    /// Returns what is known about a member, without a complaint about an earlier leader.
+    fn peer_record(&self, raft_id: u64) -> PeerRecord {
+        let term = self.current_term();
+        let mut record = self.peers.state().records.get(&raft_id).cloned().unwrap_or_default();
+        record.complaint = record.complaint.filter(|complaint| complaint.term == term);
+        record
+    }
+
+    fn due_handover(&self) -> Option<Handover> {
+        let is_disk_stalled = self.peers.is_disk_stalled();
+        let has_complaint = self.peers.state().records.values().any(|r| r.complaint.is_some());
+        if !is_disk_stalled && !has_complaint {
+            return None;
+        }
+
+        let mut voters = self.member_states();
+        voters.retain(|state| state.is_voter);
+        let is_voter = |id: u64| voters.iter().any(|state| state.member.raft_id == id);
+
+        let mut candidates = Vec::new();
+        for state in voters.iter().filter(|state| state.reachable && !state.is_leader) {
+            let raft_id = state.member.raft_id;
+            let record = self.peer_record(raft_id);
+            if record.is_disk_stalled {
+                continue;
+            }
+
+            let complaint = record.complaint.map(|complaint| {
+                complaint.reachable.into_iter().filter(|id| is_voter(*id)).count()
+            });
+            let match_index = self.follower(raft_id).match_index;
+            candidates.push(Candidate { raft_id, match_index, complaint });
+        }
+
+        let stalled_at = is_disk_stalled.then(|| self.admission.log.durable_end());
+        decide(voters.len(), &candidates, stalled_at)
+    }
+
+    async fn hand_over(&self, handover: Handover) -> Result<(), Fatal<Types>> {
+        tracing::warn!(reason = handover.reason, "this manager hands over the leadership");
+        self.raft.trigger().transfer_leader(handover.successor).await?;
+
+        // The successor's heartbeats may never reach this member's core, so it has to ask.
+        for _ in 0..SUCCESSOR_PROBES {
+            self.timer.sleep(self.timer.heartbeat_interval()).await;
+            self.probe_all().await;
+            if self.leadership().leader.is_some_and(|leader| leader.raft_id != self.raft_id) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the faults of all voters. Empty unless this member leads.
+    pub(crate) fn faults(&self) -> Vec<(Member, MemberFault)> {
+        if !self.leadership().is_leader {
+            return Vec::new();
+        }
+        let mut voters = self.responsive_members();
+        voters.retain(|state| state.is_voter);
+
+        // If no follower can call the leader, one fault explains all of their complaints.
+        let mut complaints = Vec::new();
+        for state in voters.iter().filter(|state| state.reachable && !state.is_leader) {
+            complaints.push(self.peer_record(state.member.raft_id).complaint);
+        }
+        let is_leader_blocked = !complaints.is_empty() && complaints.iter().all(Option::is_some);
+
+        let mut faults = Vec::new();
+        for state in &voters {
+            let record = self.peer_record(state.member.raft_id);
+            let fault = if !state.is_leader {
+                let fault = self.follower_fault(state, &record);
+                fault.filter(|f| !is_leader_blocked || *f != MemberFault::CannotReachLeader)
+            } else if self.peers.is_disk_stalled() {
+                Some(MemberFault::DiskStalled)
+            } else {
+                is_leader_blocked.then_some(MemberFault::RejectsConnections)
+            };
+            faults.extend(fault.map(|fault| (state.member.clone(), fault)));
+
+            if let Some((addr, probed_at)) = record.last_clone
+                && probed_at.elapsed() < RECENT_CALL
+            {
+                faults.push((state.member.clone(), MemberFault::Cloned { addr }));
+            }
+        }
+        faults
+    }
+
+    fn follower_fault(&self, state: &MemberState, record: &PeerRecord) -> Option<MemberFault> {
+        let raft_id = state.member.raft_id;
+
+        // A new leader has not had a response from every member yet.
+        let silent_for = self.follower(raft_id).silent_for;
+        if silent_for >= self.timer.election_timeout() {
+            let is_running =
+                record.called_at.is_some_and(|at| at.elapsed() < silent_for.min(RECENT_CALL));
+            return Some(match (is_running, record.is_disk_stalled) {
+                (true, true) => MemberFault::DiskStalled,
+                (true, false) => MemberFault::RejectsConnections,
+                (false, _) => MemberFault::Unreachable,
+            });
+        }
+
+        if self.is_stuck(raft_id) && record.is_disk_stalled {
+            Some(MemberFault::DiskStalled)
+        } else if self.is_stuck(raft_id) {
+            Some(MemberFault::NotReplicating)
+        } else if record.complaint.is_some() {
+            Some(MemberFault::CannotReachLeader)
+        } else {
+            record.was_reverted.then_some(MemberFault::Reverted)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_secs(1);
+
+    fn candidate(raft_id: u64, match_index: u64, complaint: Option<usize>) -> Candidate {
+        Candidate { raft_id, match_index: Some(match_index), complaint }
+    }
+
+    fn successor(voters: usize, candidates: &[Candidate], stalled_at: Option<u64>) -> Option<u64> {
+        decide(voters, candidates, stalled_at).map(|handover| handover.successor)
+    }
+
+    #[test]
+    fn hands_over_to_the_longest_log_if_a_majority_cannot_call_the_leader() {
+        let both = [candidate(2, 10, Some(1)), candidate(3, 9, Some(1))];
+        assert_eq!(successor(3, &both, None), Some(2));
+
+        let one = [candidate(2, 10, Some(1)), candidate(3, 10, None)];
+        assert_eq!(successor(3, &one, None), None);
+    }
+
+    #[test]
+    fn stays_if_the_others_cannot_elect_a_successor() {
+        let isolated = [candidate(2, 10, Some(0)), candidate(3, 10, Some(0))];
+        assert_eq!(successor(3, &isolated, None), None);
+        assert_eq!(successor(2, &[candidate(2, 10, Some(0))], None), None);
+    }
+
+    #[test]
+    fn stalled_disk_hands_over_only_to_faster_disks() {
+        let followers = [candidate(2, 11, None), candidate(3, 10, None)];
+        assert_eq!(successor(3, &followers, Some(10)), Some(2));
+        assert_eq!(successor(3, &followers, Some(11)), None);
+    }
+
+    #[test]
+    fn follower_is_stuck_only_while_it_lags_without_advancing() {
+        let mut follower = Follower::default();
+        let mut stuck_for = |match_index, last_index| {
+            follower.tick(TICK, true, Some(match_index), last_index);
+            follower.stuck_for
+        };
+
+        assert_eq!([stuck_for(5, 5), stuck_for(5, 5)], [Duration::ZERO; 2]);
+        assert_eq!([stuck_for(5, 9), stuck_for(5, 9)], [TICK, TICK * 2]);
+        assert_eq!(stuck_for(6, 9), Duration::ZERO);
+    }
+}

@@ -1,0 +1,222 @@
+//! What the members know about each other besides the Raft protocol.
+//!
+//! Every request and response carries the sender's [`PeerStatus`]. It reveals a reverted disk
+//! (`reversion`), and gives the leader the facts from which `health` decides whether to hand over.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use prost::Message;
+use rand::RngExt;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::LogId;
+use super::election_timer::ElectionTimer;
+use super::log::Log;
+use super::reversion::{Progress, Promises};
+use super::wire;
+use super::wire::{Envelope, LeaderComplaint, PeerStatus};
+use crate::member::Member;
+use crate::transport::{RaftRpc, Transport, TransportError};
+
+/// Duration of a log write from which the disk counts as stalled, in election timeouts.
+const DISK_STALL_FACTOR: u32 = 3;
+/// Time for which a member reports that it was reverted.
+const REVERT_NOTICE: Duration = Duration::from_secs(3600);
+
+/// The connections to the other members, and their latest statuses.
+pub(crate) struct Peers {
+    raft_id: u64,
+    /// Random number that distinguishes this process from a clone with the same Raft ID.
+    pub(crate) instance: u64,
+    pub(crate) transport: Arc<dyn Transport>,
+    log: Log,
+    timer: ElectionTimer,
+    pub(crate) startup: watch::Sender<Startup>,
+    state: Mutex<State>,
+}
+
+/// Progress of the first round of probes, which reveals a revert or a clone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Startup {
+    /// The member neither votes nor follows yet.
+    Probing,
+    /// Some peers have not responded, but the group may need this member.
+    Overdue,
+    Done,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// By Raft ID.
+    pub(crate) records: BTreeMap<u64, PeerRecord>,
+    pub(crate) promises: Promises,
+    reverted_at: Option<Instant>,
+    /// Set while this member receives heartbeats from a leader that it cannot call.
+    pub(crate) complaint: Option<LeaderComplaint>,
+    /// A leader that has responded to a probe while this member received no heartbeats.
+    pub(crate) found_leader: Option<FoundLeader>,
+    /// If this process is a clone, the address of the original. Never reset, because the clone
+    /// would otherwise take over as soon as the original restarts.
+    pub(crate) original_addr: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FoundLeader {
+    pub(crate) member: Member,
+    pub(crate) term: u64,
+}
+
+/// The knowledge about one peer.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PeerRecord {
+    /// Highest progress that it has ever reported to this process.
+    progress: Progress,
+    pub(crate) complaint: Option<LeaderComplaint>,
+    pub(crate) is_disk_stalled: bool,
+    pub(crate) was_reverted: bool,
+    /// Has another strong reference for each snapshot that is being sent to it.
+    pub(crate) snapshot_transfers: Arc<()>,
+    /// Time of its last request.
+    pub(crate) called_at: Option<Instant>,
+    /// Address of a clone of the peer, and the time of that clone's last probe.
+    pub(crate) last_clone: Option<(String, Instant)>,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        raft_id: u64,
+        transport: Arc<dyn Transport>,
+        log: Log,
+        timer: ElectionTimer,
+    ) -> Self {
+        Self {
+            raft_id,
+            instance: rand::rng().random(),
+            transport,
+            log,
+            timer,
+            startup: watch::Sender::new(Startup::Probing),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Locks the state. No other lock may be taken while it is held.
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Sends an RPC together with this member's status, and records the status in the response.
+    pub(crate) async fn call(
+        &self,
+        target: &Member,
+        rpc: RaftRpc,
+        mut body: Vec<u8>,
+    ) -> Result<Vec<u8>, TransportError> {
+        self.attach_status(target.raft_id, &mut body);
+        let response = self.transport.call(target, rpc, body).await?;
+
+        if let Ok(Envelope { status: Some(status) }) = wire::decode(&response, "status") {
+            self.record_status(&status, |record| {
+                record.complaint.clone_from(&status.complaint);
+                record.was_reverted = status.was_reverted;
+            });
+        }
+        Ok(response)
+    }
+
+    /// Appends this member's status to an encoded message for the member `target`.
+    pub(crate) fn attach_status(&self, target: u64, message: &mut Vec<u8>) {
+        let progress = self.log.durable_progress().irrevocable();
+        let is_disk_stalled = self.is_disk_stalled();
+
+        let state = self.state();
+        let seen = state.records.get(&target).map(|record| record.progress);
+        let status = PeerStatus {
+            raft_id: self.raft_id,
+            target,
+            progress: Some(progress.into()),
+            seen: seen.map(Into::into),
+            complaint: state.complaint.clone(),
+            is_disk_stalled,
+            was_reverted: state.reverted_at.is_some_and(|at| at.elapsed() < REVERT_NOTICE),
+        };
+        message.extend(Envelope { status: Some(status) }.encode_to_vec());
+    }
+
+    /// Records the status in a request.
+    pub(crate) fn record_request(&self, status: &PeerStatus) {
+        self.record_status(status, |record| record.called_at = Some(Instant::now()));
+    }
+
+    fn record_status(&self, status: &PeerStatus, update: impl FnOnce(&mut PeerRecord)) {
+        // A member's own ID is the sender only if it probes its former address for an original.
+        if status.raft_id == self.raft_id {
+            return;
+        }
+        let current = self.log.progress();
+
+        let mut state = self.state();
+        let record = state.records.entry(status.raft_id).or_default();
+        record.progress = record.progress.merge(status.progress.unwrap_or_default().into());
+        record.is_disk_stalled = status.is_disk_stalled;
+        update(record);
+
+        let seen = Progress::from(status.seen.unwrap_or_default());
+        if state.promises.compare(current, seen) {
+            state.reverted_at = Some(Instant::now());
+            tracing::warn!(
+                term = current.term,
+                index = current.last.map(|last| last.index),
+                former_term = seen.term,
+                former_index = seen.last.map(|last| last.index),
+                "this manager's disk has returned to an earlier state; resynchronizing"
+            );
+        }
+    }
+
+    /// Marks a snapshot transfer to the member `target`, until the result is dropped.
+    pub(crate) fn begin_snapshot(&self, target: u64) -> Arc<()> {
+        Arc::clone(&self.state().records.entry(target).or_default().snapshot_transfers)
+    }
+
+    pub(crate) fn is_sending_snapshot(&self, target: u64) -> bool {
+        let state = self.state();
+        state.records.get(&target).is_some_and(|record| Arc::strong_count(&record.snapshot_transfers) > 1)
+    }
+
+    /// Returns whether a write to this member's log has been in progress for seconds.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        self.log.write_duration() >= self.timer.election_timeout() * DISK_STALL_FACTOR
+    }
+
+    /// Waits until the peers have had the chance to reveal that this member is reverted or a clone.
+    pub(crate) async fn wait_until_admitted(&self) {
+        // The sender is a field of `self`, so the wait cannot fail.
+        let _ = self.startup.subscribe().wait_for(|startup| *startup != Startup::Probing).await;
+    }
+
+    /// Returns whether this member may vote, or ask for votes, in `term` for a log that ends at
+    /// `last`. A pre-vote binds no member to a term, so only the log matters for it.
+    pub(crate) async fn allows_vote(
+        &self,
+        term: u64,
+        last: Option<LogId>,
+        is_pre_vote: bool,
+    ) -> bool {
+        self.wait_until_admitted().await;
+
+        let state = self.state();
+        if state.original_addr.is_some() {
+            return false;
+        }
+        if is_pre_vote {
+            state.promises.accepts_log(last)
+        } else {
+            state.promises.allows_vote(term, last)
+        }
+    }
+}
