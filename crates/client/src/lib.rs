@@ -265,8 +265,8 @@ impl Client {
         Self { on_retry: Some(on_retry), ..self }
     }
 
-    /// Enables replica reads, which avoid a round trip to the leader. Results may be slightly
-    /// stale, but include all writes sent through this daemon.
+    /// Enables replica reads, which a follower serves from its own copy of the state once that is
+    /// up to date.
     pub fn with_replica_reads(self) -> Self {
         Self { allows_replica_reads: true, ..self }
     }

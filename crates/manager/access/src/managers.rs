@@ -35,11 +35,19 @@ pub enum Managers {
 }
 
 impl Managers {
-    /// Waits until the local store reflects every write acknowledged before the call.
+    /// Waits until the local store reflects every write acknowledged before the call. Leader only.
     pub async fn read_barrier(&self) -> Result<(), StoreError> {
         match self {
             Self::Standalone => Ok(()),
             Self::Replicated(replica) => replica.read_barrier().await,
+        }
+    }
+
+    /// Like [`Self::read_barrier`], but also works on a follower.
+    pub async fn catch_up(&self) -> Result<(), StoreError> {
+        match self {
+            Self::Standalone => Ok(()),
+            Self::Replicated(replica) => replica.catch_up().await,
         }
     }
 

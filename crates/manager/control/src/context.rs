@@ -105,8 +105,8 @@ impl ControlContext {
         &*self.write_checks.admission
     }
 
-    /// Returns a view that includes all previously acknowledged writes. Replica reads skip the read
-    /// barrier.
+    /// Returns a view that includes all previously acknowledged writes. A replica read has already
+    /// waited for them.
     pub async fn view(&self) -> Result<View, ApiError> {
         if self.replica_read.is_none() {
             self.managers.read_barrier().await?;

@@ -141,7 +141,7 @@ impl EngineProxyService {
     /// Waits until the store is up to date, but continues with the local state if that fails or
     /// takes longer than [`READ_BARRIER_TIMEOUT`].
     async fn try_read_barrier(&self) {
-        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
+        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.catch_up()).await;
     }
 }
 

@@ -105,10 +105,7 @@ where
         let is_forwarded = restore_caller(&self.authorizer, &mut request)?;
         match wait_for_leader(&mut self.leader_state, &self.not_ready).await? {
             LeaderState::Local { term_ended, .. } => {
-                // Only the leader authorizes, because a follower's node list may be stale.
-                let mut response = self.handle_locally(request, term_ended).await?;
-                self.replica_reads.add_version_header(&mut response);
-                Ok(response)
+                self.handle_locally(request, term_ended).await
             }
             // Prevent a forwarding loop between two managers that each consider the other the
             // leader.
@@ -117,6 +114,8 @@ where
                 Err(ErrorReason::NoLeader.status(Code::Unavailable, message, ""))
             }
             LeaderState::Remote { leader, term_ended } => {
+                // A follower's lists of nodes and clients may be outdated, so it authorizes a
+                // request only after the gate has brought them up to date.
                 if let Some(read) = read_kind(&request)
                     && let Some(read) = self.replica_reads.admit(read, &leader).await
                 {
@@ -127,7 +126,6 @@ where
                 let forwarded = forward(self.peers, &self.not_ready, &leader, request);
                 let response = run_in_term(&term_ended, forwarded).await??;
 
-                self.replica_reads.observe_version(&response);
                 match version_skew_error(&self.authorizer, &leader.node_id, &response) {
                     Some(status) => Err(status),
                     None => Ok(bind_to_term(term_ended, response)),

@@ -106,7 +106,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let logs = LogsService::new(leader_state.clone(), managers);
     let broker = LogBrokerService::new(leader_state.clone());
     let usage = UsageService { leader_state: leader_state.clone(), clock: clock.clone() };
-    let replica_reads = ReplicaReadGate::new(inner.replica.store(), inner.peers.clone());
+    let replica_reads = ReplicaReadGate::new(inner.replica.clone(), inner.peers.clone());
 
     let mut services = Services::new(Some(Middleware {
         leader_state: leader_state.clone(),

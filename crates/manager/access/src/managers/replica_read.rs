@@ -1,19 +1,18 @@
 //! Reads served from a follower's local replica. Clients that poll frequently opt in; see
 //! [`swarm_rpc::replica_read`].
 //!
-//! Writes through this manager are visible to later reads: every leader response includes the store
-//! version, and a read waits until the local replica reaches it.
+//! They are linearizable: a read waits until the replica has applied the leader's read index. The
+//! leader is spared the work of selecting and encoding the objects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::{HeaderValue, Request, Response};
+use http::Request;
 use swarm_api::id::IdBuf;
 use swarm_api::{ManagerStatus, Node};
-use swarm_raft_store::{Member, Store};
-use swarm_rpc::replica_read::{OPT_IN_HEADER, STORE_VERSION_HEADER};
+use swarm_raft_store::{Member, Replica};
+use swarm_rpc::replica_read::OPT_IN_HEADER;
 use swarm_rpc::schema::ReadKind;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -27,8 +26,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lifetime of cached manager statuses.
 const STATUS_TTL: Duration = Duration::from_secs(1);
 
-/// Request extension that marks a read served from the local replica, without contacting the
-/// leader.
+/// Request extension that marks a read for which the local replica has caught up with the leader.
 #[derive(Clone)]
 pub struct ReplicaRead {
     /// Recent manager statuses from the leader, by node ID. Empty unless the request reads nodes.
@@ -38,10 +36,8 @@ pub struct ReplicaRead {
 /// Admission of reads to the local replica. Clones share the same state.
 #[derive(Clone)]
 pub struct ReplicaReadGate {
-    store: Store,
+    replica: Replica,
     peers: PeerChannels,
-    /// Highest store version that a client of this manager may have observed.
-    min_version: Arc<AtomicU64>,
     cached_statuses: Arc<Mutex<Option<CachedStatuses>>>,
 }
 
@@ -53,30 +49,14 @@ struct CachedStatuses {
 }
 
 impl ReplicaReadGate {
-    /// Creates an instance for the local `store`. `peers` is used to query the leader.
-    pub fn new(store: Store, peers: PeerChannels) -> Self {
-        Self { store, peers, min_version: Arc::default(), cached_statuses: Arc::default() }
-    }
-
-    /// Adds the store version to a leader's response.
-    pub fn add_version_header<B>(&self, response: &mut Response<B>) {
-        let version = HeaderValue::from(self.store.view().version());
-        response.headers_mut().insert(STORE_VERSION_HEADER, version);
-    }
-
-    /// Records the version in a leader's response, so that later local reads are at least as
-    /// recent.
-    pub fn observe_version<B>(&self, response: &Response<B>) {
-        let version = response
-            .headers()
-            .get(STORE_VERSION_HEADER)
-            .and_then(|value| value.to_str().ok()?.parse().ok());
-        self.min_version.fetch_max(version.unwrap_or(0), Ordering::AcqRel);
+    /// Creates an instance for the local `replica`. `peers` is used to query the leader.
+    pub fn new(replica: Replica, peers: PeerChannels) -> Self {
+        Self { replica, peers, cached_statuses: Arc::default() }
     }
 
     /// Prepares a local read. Returns `None` if the request must be forwarded to the leader.
     pub async fn admit(&self, kind: ReadKind, leader: &Member) -> Option<ReplicaRead> {
-        timeout(CATCH_UP_TIMEOUT, self.wait_for_min_version()).await.ok()?;
+        timeout(CATCH_UP_TIMEOUT, self.replica.catch_up()).await.ok()?.ok()?;
 
         let statuses = match kind {
             ReadKind::ManagerStatuses => {
@@ -90,20 +70,6 @@ impl ReplicaReadGate {
             ReadKind::Objects => Arc::default(),
         };
         Some(ReplicaRead { statuses })
-    }
-
-    async fn wait_for_min_version(&self) {
-        let target = self.min_version.load(Ordering::Acquire);
-        if self.store.view().version() >= target {
-            return;
-        }
-
-        let mut commits = self.store.subscribe();
-        while self.store.view().version() < target {
-            if commits.next().await.is_err() {
-                commits.resync();
-            }
-        }
     }
 
     /// Returns the manager statuses from `leader`, cached for `STATUS_TTL`.

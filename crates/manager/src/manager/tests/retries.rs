@@ -1,7 +1,6 @@
 //! Tests for idempotent retries across leader changes and for read-after-write consistency.
 
 use tonic::Request;
-use tonic::metadata::MetadataMap;
 
 use super::*;
 
@@ -70,7 +69,7 @@ async fn reads_observe_writes_through_other_managers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_serves_replica_reads_with_read_your_writes() {
+async fn replica_reads_are_current_or_fail() {
     let first = bootstrap().await;
     let second = join(&first, &first.manager_token().await).await;
     let read = async || {
@@ -78,23 +77,16 @@ async fn follower_serves_replica_reads_with_read_your_writes() {
         swarm_rpc::replica_read::allow(&mut request);
         second.control_client().list_secrets(request).await
     };
+
     for n in 1..=30 {
         let name = format!("s{n}");
-        retry(|| second.add_secret(&name)).await;
-        let secrets = retry(async || read().await).await.into_inner().secrets;
-        assert_eq!(secrets.len(), n);
+        retry(|| first.add_secret(&name)).await;
+        assert_eq!(retry(async || read().await).await.into_inner().secrets.len(), n);
     }
-    // Only responses from the leader carry the store version.
-    let has_version = |metadata: &MetadataMap| {
-        metadata.contains_key(swarm_rpc::replica_read::STORE_VERSION_HEADER)
-    };
-    let served_locally = async || match read().await {
-        Ok(response) if !has_version(response.metadata()) => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    retry(served_locally).await;
-    let list = async || second.control_client().list_secrets(ListSecretsRequest::default()).await;
-    assert!(has_version(retry(list).await.metadata()));
+
+    // Stopping only the replica prevents a handover, so the follower still knows a leader.
+    first.manager.0.replica.shutdown().await;
+    read().await.unwrap_err();
     second.stop().await;
-    first.stop().await;
+    first.stop_serving.cancel();
 }
