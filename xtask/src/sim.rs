@@ -9,7 +9,7 @@ use crate::compiler::Compiler;
 use crate::process;
 
 /// The scenarios that must pass, with the number of seeds of a long run.
-const SCENARIOS: [(&str, u32); 10] = [
+const SCENARIOS: [(&str, u32); 11] = [
     ("chaos", 200),
     ("managers", 20),
     ("volumes", 20),
@@ -20,6 +20,7 @@ const SCENARIOS: [(&str, u32); 10] = [
     ("leader-exit", 20),
     ("starved", 20),
     ("busy-disks", 20),
+    ("partial-faults", 20),
 ];
 
 /// Runs the simulator with the given options: `--seed S --seeds N --scenario NAME --verbose`.

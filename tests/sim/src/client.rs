@@ -1,7 +1,8 @@
 //! Simulated clients that perform sequential register operations and record the results.
 //!
 //! A register is a secret with a fixed name and the value in its data. Like the manager API,
-//! clients follow leader redirects, retry with the same request ID, and read after a read barrier.
+//! clients follow leader redirects, and retry with the same request ID. Like the Docker API, they
+//! also read from followers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +112,15 @@ impl Client {
         Some((self.target_host, self.world.instance(self.target_host)?))
     }
 
+    /// Selects the manager for a read: any one in half of the cases, and otherwise the leader.
+    fn pick_reader(&mut self) -> Option<Instance> {
+        if self.world.chance(0.5) {
+            return self.pick_manager().map(|(_, instance)| instance);
+        }
+        let hosts = self.world.settings.host_count;
+        self.world.instance(self.world.with_rng(|rng| rng.random_range(0..hosts)))
+    }
+
     /// Switches to the leader named in `error`, or to a random host.
     fn redirect(&mut self, error: &StoreError) {
         let leader_hint = match error {
@@ -128,8 +138,8 @@ impl Client {
         let pending = self.recorder.begin(register, None);
 
         for _ in 0..MAX_ATTEMPTS {
-            if let Some((_, instance)) = self.pick_manager() {
-                let barrier = instance.replica.read_barrier();
+            if let Some(instance) = self.pick_reader() {
+                let barrier = instance.replica.catch_up();
                 match instance.terminated.run_until_cancelled(barrier).await {
                     Some(Ok(())) => {
                         let view = instance.replica.store().view();

@@ -8,6 +8,9 @@ use std::time::Duration;
 pub struct NetworkConditions {
     /// Directed links (from, to) that drop all messages.
     pub cut_links: BTreeSet<(usize, usize)>,
+    /// Directed pairs (from, to) for which a firewall drops connections. Calls in the other
+    /// direction still get their responses.
+    pub blocked_connections: BTreeSet<(usize, usize)>,
     /// Probability that a message is lost.
     pub loss_rate: f64,
     /// Probability that a message is duplicated.
@@ -23,6 +26,7 @@ impl Default for NetworkConditions {
     fn default() -> Self {
         Self {
             cut_links: BTreeSet::new(),
+            blocked_connections: BTreeSet::new(),
             loss_rate: 0.0,
             duplication_rate: 0.0,
             spike_rate: 0.0,

@@ -12,6 +12,9 @@ use crate::host::node_id;
 use crate::membership;
 use crate::world::World;
 
+/// Time in which a reverted manager catches up, even if it was the leader.
+const RESYNC_TIME: Duration = Duration::from_secs(5);
+
 /// Injects random faults until `stop` is cancelled.
 pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
@@ -33,7 +36,12 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 world.start(host).await;
             }
             30..34 => report_false_exit(&world),
-            34..60 => partition(&world),
+            34..52 => partition(&world),
+            52..56 => world.block_inbound(leader_or(&world, host)),
+            56..60 => {
+                let Ok(_guard) = membership_lock.try_lock() else { continue };
+                revert_disk(&world, host).await;
+            }
             60..70 => degrade_network(&world),
             70..82 => {
                 world.trace.record("network healed");
@@ -54,6 +62,38 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 });
             }
         }
+    }
+}
+
+/// Returns the leader in half of the cases, and otherwise `host`.
+fn leader_or(world: &World, host: usize) -> usize {
+    match world.leader() {
+        Some((leader, _)) if world.chance(0.5) => leader,
+        _ => host,
+    }
+}
+
+/// Reverts a host to the disk that it had a few seconds and possibly one election earlier.
+///
+/// No other fault may overlap with it. Only the peers know what the host has forgotten, so a revert
+/// is safe only if it can reach them.
+async fn revert_disk(world: &Arc<World>, host: usize) {
+    world.trace.record("network healed");
+    world.conditions().heal();
+    for host in 0..world.settings.host_count {
+        world.limit_disk_space(host, None);
+    }
+
+    let host = leader_or(world, host);
+    let image = world.disk_image(host);
+    if world.chance(0.5) {
+        transfer_leadership(world).await;
+    }
+    tokio::time::sleep(world.random_millis(1000..3000)).await;
+
+    if membership::is_intact(world) {
+        world.revert_disk(host, image).await;
+        tokio::time::sleep(RESYNC_TIME).await;
     }
 }
 

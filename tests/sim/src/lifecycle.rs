@@ -9,6 +9,7 @@ use swarm_ca::Root;
 use swarm_controller::Statuses;
 use swarm_manager::ClusterSeed;
 use swarm_manager::simulation::{LeaderState, TermRunner, manager_controllers, term_controllers};
+use swarm_raft_store::simulation::SimulatedDisk;
 use swarm_raft_store::{Replica, ReplicaConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -205,6 +206,31 @@ impl World {
         let disk = self.with_rng(|rng| self.settings.new_disk(rng));
         self.hosts.lock()[host].disk = disk;
         self.invariants.lock().reset_host(host);
+    }
+
+    /// Returns a copy of a host's disk, like the snapshot of a virtual machine.
+    pub fn disk_image(&self, host: usize) -> SimulatedDisk {
+        let disk = self.hosts.lock()[host].disk.clone();
+        self.with_rng(|rng| {
+            let latency = self.settings.disk_latency.sampler(rng);
+            disk.image(rng, latency)
+        })
+    }
+
+    /// Crashes a host and starts it from an earlier `image` of its disk.
+    pub async fn revert_disk(self: &Arc<Self>, host: usize, image: SimulatedDisk) {
+        self.crash(host);
+        self.trace.record(format!("{} returns to an earlier disk image", node_id(host)));
+        self.hosts.lock()[host].disk = image;
+        self.invariants.lock().reset_host(host);
+        self.start(host).await;
+    }
+
+    /// Suspends or resumes the writes to a host's disk.
+    pub fn set_disk_stalled(&self, host: usize, is_stalled: bool) {
+        let verb = if is_stalled { "stalls" } else { "resumes" };
+        self.trace.record(format!("the disk of {} {verb}", node_id(host)));
+        self.hosts.lock()[host].disk.set_stalled(is_stalled);
     }
 
     /// Simulates CPU starvation by delaying all further work on a host.

@@ -43,6 +43,13 @@ impl World {
         });
     }
 
+    /// Drops all connections to `host`, but not those that it opens.
+    pub fn block_inbound(&self, host: usize) {
+        self.trace.record(format!("{} accepts no connections", node_id(host)));
+        let others = (0..self.settings.host_count).filter(|other| *other != host);
+        self.conditions().blocked_connections.extend(others.map(|other| (other, host)));
+    }
+
     fn plan_delivery(&self, from: usize, to: usize) -> Delivery {
         let conditions = self.conditions().clone();
         self.with_rng(|rng| {
@@ -141,7 +148,8 @@ impl SimTransport {
 
     async fn send(&self, target: &Member, payload: Payload) -> RpcResult {
         let Some(to) = index_from_addr(&target.addr) else { return std::future::pending().await };
-        if !self.is_powered() {
+        let is_blocked = self.world.conditions().blocked_connections.contains(&(self.host, to));
+        if is_blocked || !self.is_powered() {
             return time_out(to).await;
         }
 

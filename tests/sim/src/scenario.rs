@@ -22,6 +22,7 @@ mod fleet;
 mod leader_exit;
 mod managers;
 mod old_leader;
+mod partial_faults;
 mod starved;
 
 struct Scenario {
@@ -69,6 +70,12 @@ const SCENARIOS: &[Scenario] = &[
         description: "slow disk writes must not cause a loss of leadership",
         settings: busy_disks::settings,
         run: |world, _| Box::pin(busy_disks::run(world)),
+    },
+    Scenario {
+        name: "partial-faults",
+        description: "a closed port, a stalled disk and a reverted disk are survived and diagnosed",
+        settings: partial_faults::settings,
+        run: |world, _| Box::pin(partial_faults::run(world)),
     },
     Scenario {
         name: "managers",

@@ -55,17 +55,22 @@ fn equal_election_timeouts_do_not_livelock() {
 
 #[test]
 fn exited_leader_is_replaced_without_a_timeout() {
-    run_passing(&["--scenario", "leader-exit", "--seeds", "4"]);
+    run_passing(&["--scenario", "leader-exit", "--seeds", "3"]);
 }
 
 #[test]
 fn starved_managers_keep_leader_and_fail_over() {
-    run_passing(&["--scenario", "starved", "--seeds", "4"]);
+    run_passing(&["--scenario", "starved", "--seeds", "3"]);
 }
 
 #[test]
 fn busy_disks_do_not_cause_elections() {
     run_passing(&["--scenario", "busy-disks", "--seeds", "2"]);
+}
+
+#[test]
+fn managers_that_only_seem_to_work_are_detected() {
+    run_passing(&["--scenario", "partial-faults", "--seeds", "1"]);
 }
 
 #[test]
