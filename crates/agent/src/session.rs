@@ -214,6 +214,7 @@ async fn run_session(
     let connection =
         Connection { channel, manager_addr: addr.to_owned(), session_id: session_id.clone() };
     config.state.send_replace(SessionState {
+        are_clients_outdated: false,
         connection: Some(connection.clone()),
         message: Some(first),
         removal_reason: None,

@@ -1,11 +1,17 @@
 //! Session state shared with the rest of the node: the current connection and the latest message
 //! from the managers.
 
+use std::time::Duration;
+
 use swarm_api::id::Id;
 use swarm_api::{ApiClient, Node};
 use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 use tonic::transport::Channel;
+
+/// Time without a session after which a node rejects all API clients, because any of them may have
+/// been revoked. Long enough for an election or the restart of a sole manager.
+const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(300);
 
 /// State published by the session for components that depend on the managers.
 #[derive(Debug, Clone, Default)]
@@ -14,6 +20,8 @@ pub struct SessionState {
     pub connection: Option<Connection>,
     /// Latest message from the managers about this node and the cluster.
     pub message: Option<SessionMessage>,
+    /// Whether the message's list of API clients is too old to be trusted.
+    pub are_clients_outdated: bool,
     /// Reason given by the managers if this node was permanently removed from the cluster.
     pub removal_reason: Option<String>,
     /// Whether that reason is that another machine is this node.
@@ -31,8 +39,17 @@ pub struct Connection {
 }
 
 impl SessionState {
-    /// Returns the first API client in the latest session message that matches the predicate.
+    /// Returns the first API client in the latest session message that matches the predicate,
+    /// unless the node has had no session for five minutes.
     pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
+        self.find_last_known_client(predicate).filter(|_| !self.are_clients_outdated)
+    }
+
+    /// Like [`Self::find_api_client`], but regardless of the age of the message.
+    pub fn find_last_known_client(
+        &self,
+        predicate: impl Fn(&ApiClient) -> bool,
+    ) -> Option<&ApiClient> {
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
@@ -45,6 +62,25 @@ impl SessionState {
 
     fn session_id(&self) -> Option<&str> {
         self.connection.as_ref().map(|connection| connection.session_id.as_str())
+    }
+}
+
+/// Marks the list of API clients as outdated whenever the node has had no session for too long. The
+/// next session replaces the whole state. Runs until dropped.
+pub(crate) async fn expire_clients(state: watch::Sender<SessionState>) {
+    let mut changes = state.subscribe();
+    // `state` keeps the channel open, so the waits cannot fail.
+    loop {
+        let _ = changes
+            .wait_for(|s| s.connection.is_none() && s.message.is_some() && !s.are_clients_outdated)
+            .await;
+
+        let reconnected = changes.wait_for(|state| state.connection.is_some());
+        let has_expired = tokio::time::timeout(CLIENT_LIST_LIFETIME, reconnected).await.is_err();
+        if has_expired {
+            tracing::warn!("no manager is reachable; rejecting remote clients until one is");
+            state.send_modify(|state| state.are_clients_outdated = state.connection.is_none());
+        }
     }
 }
 
@@ -61,4 +97,26 @@ pub async fn next_connection(
         return std::future::pending().await;
     };
     connection
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn isolated_node_stops_accepting_clients() {
+        let api_clients = vec![ApiClient::default()];
+        let message = Some(SessionMessage { api_clients, ..SessionMessage::default() });
+        let state = watch::Sender::new(SessionState { message, ..SessionState::default() });
+        tokio::spawn(expire_clients(state.clone()));
+
+        sleep(CLIENT_LIST_LIFETIME / 2).await;
+        assert!(state.borrow().find_api_client(|_| true).is_some());
+
+        sleep(CLIENT_LIST_LIFETIME).await;
+        assert!(state.borrow().find_api_client(|_| true).is_none());
+        assert!(state.borrow().find_last_known_client(|_| true).is_some());
+    }
 }
