@@ -20,7 +20,7 @@ use crate::profile::seccomp::{AllowRule, Condition, allow_rules};
 
 /// Cache format version, included in file names. Increment it when the default profile or compiler
 /// settings change.
-const CACHE_VERSION: u32 = 5;
+const CACHE_VERSION: u32 = 6;
 
 /// Returns whether the filter sends user notifications to the shim.
 pub fn needs_notifier(plan: &Plan) -> bool {
@@ -38,18 +38,39 @@ pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, Operatio
     };
 
     let path = plan.seccomp_dir.join(name);
-    if let Ok(bpf) = fs::read(&path)
-        && !bpf.is_empty()
-    {
+    if let Some(bpf) = fs::read(&path).ok().and_then(|content| strip_checksum(&content)) {
         return Ok(bpf);
     }
 
-    fs::create_dir_all(&plan.seccomp_dir)
-        .and_then(|()| {
-            swarm_disk::write_atomic_with(&path, 0o600, |file| compile(plan, caps, file))
-        })
-        .and_then(|_| fs::read(&path))
-        .context("failed to compile seccomp filter")
+    let bpf = export(|file| compile(plan, caps, file)).context("failed to compile seccomp filter")?;
+    // If the file cannot be written, as on a full disk, the next container compiles it again.
+    let _ = fs::create_dir_all(&plan.seccomp_dir)
+        .and_then(|()| swarm_disk::write_atomic(&path, 0o600, &with_checksum(&bpf)));
+    Ok(bpf)
+}
+
+/// Returns the content of a cache file: the program, followed by its CRC-32. The kernel rejects
+/// only some damaged programs, and the others could allow or deny the wrong calls.
+fn with_checksum(bpf: &[u8]) -> Vec<u8> {
+    [bpf, crc32fast::hash(bpf).to_le_bytes().as_slice()].concat()
+}
+
+/// Returns the program in a cache file, or `None` if the file is damaged.
+fn strip_checksum(content: &[u8]) -> Option<Vec<u8>> {
+    let (bpf, checksum) = content.split_last_chunk::<4>()?;
+    let is_intact = !bpf.is_empty() && crc32fast::hash(bpf).to_le_bytes() == *checksum;
+    is_intact.then(|| bpf.to_vec())
+}
+
+/// Returns what `write` writes. libseccomp can export a program only to a file.
+fn export(write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<Vec<u8>> {
+    let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
+    write(&mut file)?;
+
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
@@ -84,12 +105,7 @@ fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
 
 fn compile_rules(rules: &[AllowRule], clone3_returns_enosys: bool) -> io::Result<Vec<Instruction>> {
     let context = build_filter(rules.to_vec(), clone3_returns_enosys).map_err(io::Error::other)?;
-    let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
-    context.export_bpf(&mut file).map_err(io::Error::other)?;
-
-    let mut bytes = Vec::new();
-    file.rewind()?;
-    file.read_to_end(&mut bytes)?;
+    let bytes = export(|file| context.export_bpf(file).map_err(io::Error::other))?;
     Ok(bpf::decode(&bytes))
 }
 
@@ -175,6 +191,20 @@ mod tests {
     fn arguments() -> impl Iterator<Item = (u32, u32)> {
         let flags = (6..32).map(|bit| 1 << bit).chain([0x2_0008, u32::MAX]);
         (0..48).chain(flags).map(|low| (low, 0)).chain([(2, 1), (40, 1), (u32::MAX, u32::MAX)])
+    }
+
+    #[test]
+    fn damaged_cache_file_is_not_used() {
+        let program = bpf::encode(NOTIFY_SOCKETCALL);
+        let mut content = with_checksum(&program);
+        assert_eq!(strip_checksum(&content), Some(program));
+
+        for len in 0..content.len() {
+            assert_eq!(strip_checksum(&content[..len]), None, "{len}");
+        }
+        assert_eq!(strip_checksum(&[0; 4]), None);
+        content[9] ^= 1;
+        assert_eq!(strip_checksum(&content), None);
     }
 
     #[test]
