@@ -78,6 +78,7 @@ impl Certificate {
             Some(current) if current.expires_at() <= now => CertificateState::Expired,
             _ if self.active_failure().is_some() => CertificateState::Failed,
             None => CertificateState::Pending,
+            Some(current) if current.valid_from() > now => CertificateState::Pending,
             Some(current) if is_temporary(current) => CertificateState::Pending,
             _ if self.order.is_some() || self.renewal_requested => CertificateState::Renewing,
             Some(current) if current.expiring_at() <= now => CertificateState::Expiring,
@@ -87,6 +88,11 @@ impl Certificate {
 }
 
 impl IssuedCertificate {
+    /// Returns the start of the validity period.
+    pub fn valid_from(&self) -> UnixTime {
+        self.not_before.map_or(UnixTime::EPOCH, UnixTime::from)
+    }
+
     /// Returns the end of the validity period.
     pub fn expires_at(&self) -> UnixTime {
         self.not_after.map_or(UnixTime::EPOCH, UnixTime::from)
@@ -94,8 +100,7 @@ impl IssuedCertificate {
 
     /// Returns the length of the validity period.
     pub fn lifetime(&self) -> Duration {
-        let valid_from = self.not_before.map_or(UnixTime::EPOCH, UnixTime::from);
-        self.expires_at().saturating_duration_since(valid_from)
+        self.expires_at().saturating_duration_since(self.valid_from())
     }
 
     /// Returns the time from which the certificate is reported as expiring. An automatic renewal is
@@ -106,6 +111,13 @@ impl IssuedCertificate {
 }
 
 impl Cluster {
+    /// Returns whether `time` is more than a day before the creation of the cluster, as on a host
+    /// whose clock was reset. Certificates then only seem to be from the future.
+    pub fn was_created_after(&self, time: UnixTime) -> bool {
+        let created_at = self.meta.and_then(|meta| meta.created_at);
+        created_at.is_some_and(|at| UnixTime::from(at) > time + Duration::from_secs(24 * 3600))
+    }
+
     /// Returns the ACME account, if ACME is enabled.
     pub fn acme_account(&self) -> Option<&AcmeAccount> {
         self.certificates.as_ref()?.account.as_ref()

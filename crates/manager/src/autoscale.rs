@@ -79,7 +79,7 @@ impl Scaler {
         history.drain(..last_before_window.unwrap_or(0));
         history.push(Sample { time: now, replicas: desired });
 
-        if has_scaled_since(service, window_start) {
+        if has_scaled_within(service, cooldown, now) {
             return None;
         }
         if desired > from {
@@ -95,12 +95,12 @@ impl Scaler {
     }
 }
 
-/// Returns whether the service's last scale event is after `time`. Waking does not count, because
-/// the first task may be far too few.
-fn has_scaled_since(service: &Service, time: UnixTime) -> bool {
+/// Returns whether the service's last scale event is at most `period` old. Waking does not count,
+/// because the first task may be far too few. Neither does an event from a clock that was ahead.
+fn has_scaled_within(service: &Service, period: Duration, now: UnixTime) -> bool {
     let Some(event) = service.scale_events.last() else { return false };
-    event.from > 0
-        && event.timestamp.as_ref().is_some_and(|scaled_at| UnixTime::from(scaled_at) > time)
+    let is_recent = |scaled_at: UnixTime| now - period < scaled_at && scaled_at <= now + period;
+    event.from > 0 && event.timestamp.map(UnixTime::from).is_some_and(is_recent)
 }
 
 /// Returns the event for a change of the replica count, or `None` if it stays the same.

@@ -42,7 +42,11 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 let Ok(_guard) = membership_lock.try_lock() else { continue };
                 revert_disk(&world, host).await;
             }
-            60..70 => degrade_network(&world),
+            60..66 => degrade_network(&world),
+            66..70 => {
+                let host = leader_or(&world, host);
+                tasks.spawn(step_clock(Arc::clone(&world), host));
+            }
             70..82 => {
                 world.trace.record("network healed");
                 world.conditions().heal();
@@ -118,6 +122,14 @@ fn report_false_exit(world: &Arc<World>) {
     for observer in world.running_hosts().into_iter().filter(|_| world.chance(0.7)) {
         world.report_exit(observer, leader);
     }
+}
+
+/// Sets a host's clock ahead or back by an hour, and corrects it after a random delay.
+async fn step_clock(world: Arc<World>, host: usize) {
+    let seconds = if world.chance(0.5) { 3600 } else { -3600 };
+    world.step_clock(host, seconds);
+    tokio::time::sleep(downtime(&world)).await;
+    world.step_clock(host, -seconds);
 }
 
 /// Fills a host's disk, and frees the space after a random delay.

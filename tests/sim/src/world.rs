@@ -167,6 +167,12 @@ impl World {
         UnixTime::from_nanos(START_TIME.as_nanos() + skew) + elapsed
     }
 
+    /// Steps a host's wall clock by `seconds`.
+    pub fn step_clock(&self, host: usize, seconds: i64) {
+        self.trace.record(format!("the clock of {} steps by {seconds} s", node_id(host)));
+        self.hosts.lock()[host].clock_skew_ns += seconds * 1_000_000_000;
+    }
+
     /// Returns a host's wall clock.
     pub fn clock(self: &Arc<Self>, host: usize) -> Clock {
         let world = Arc::clone(self);

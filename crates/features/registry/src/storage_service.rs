@@ -10,6 +10,7 @@ use swarm_api::id::Id;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
 use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
 use swarm_ca::Caller;
+use swarm_controller::clock::Clock;
 use swarm_engine::{ContainerState, Engine};
 use swarm_registry_storage::{Storage, StorageError};
 use swarm_rpc::registry_storage_server::{RegistryStorage, RegistryStorageServer};
@@ -116,7 +117,7 @@ impl RegistryStorage for RegistryStorageService {
         request: Request<ExpireImagesRequest>,
     ) -> Result<Response<RegistryGarbage>, Status> {
         let ExpireImagesRequest { storage, rules, dry_run } = self.authorize(request)?;
-        let expire = move |storage: &Storage| storage.expire(&rules, dry_run, SystemTime::now());
+        let expire = move |storage: &Storage| storage.expire(&rules, dry_run, retention_time());
         self.run(&self.changes, storage.unwrap_or_default(), expire).await
     }
 
@@ -124,7 +125,7 @@ impl RegistryStorage for RegistryStorageService {
         &self,
         request: Request<RegistryStorageRequest>,
     ) -> Result<Response<SweepResponse>, Status> {
-        let sweep = |storage: &Storage| storage.sweep(SystemTime::now());
+        let sweep = |storage: &Storage| storage.sweep(retention_time());
         self.run(&self.changes, self.authorize(request)?, sweep).await
     }
 }
@@ -143,4 +144,9 @@ fn to_status(error: &StorageError) -> Status {
         }
         StorageError::TooLarge(_) | StorageError::Io { .. } => Status::internal(message),
     }
+}
+
+/// Returns the time from which the age of tags and blobs is measured.
+fn retention_time() -> SystemTime {
+    Clock::system().retention_time().into()
 }

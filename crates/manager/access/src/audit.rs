@@ -207,7 +207,7 @@ pub async fn write_batch(
     let view = store.view();
     let now = clock.now();
     // Compute the eviction outside the transaction, which blocks all other writers.
-    let eviction = Eviction::plan(&view, now, events);
+    let eviction = Eviction::plan(&view, clock.retention_time(), events);
 
     // The ID encodes the time, so batches are stored in chronological order.
     let id = id::base36(u128::try_from(now.as_nanos()).unwrap_or(0), id::ID_LEN);

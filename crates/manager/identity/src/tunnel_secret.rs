@@ -36,6 +36,11 @@ fn time_until_rotation(cluster: &Cluster, now: SystemTime) -> Duration {
     let Some(newest) = newest else { return Duration::ZERO };
 
     let created_at = newest.created_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+    // A secret that was created while the clock was far ahead would otherwise never be replaced.
+    if created_at > UnixTime::from(now) + ROTATION_INTERVAL {
+        return Duration::ZERO;
+    }
+
     let age = UnixTime::from(now).saturating_duration_since(created_at);
     ROTATION_INTERVAL.saturating_sub(age)
 }
@@ -111,10 +116,11 @@ mod tests {
         let secrets = &cluster.keys.as_ref().unwrap().tunnel_secrets;
         let epochs: Vec<u64> = secrets.iter().map(|s| s.epoch).collect();
         assert_eq!(epochs, [20, 19, 18]);
+        assert_eq!(time_until_rotation(&cluster, at_hour(18)), ROTATION_INTERVAL);
         assert_eq!(
             time_until_rotation(&cluster, at_hour(0)),
-            ROTATION_INTERVAL,
-            "a backward clock jump should not extend the interval"
+            Duration::ZERO,
+            "a large backward clock jump should not postpone the rotation"
         );
     }
 

@@ -68,6 +68,14 @@ impl CronSchedule {
         i64::try_from(next.timestamp().as_nanosecond()).ok().map(UnixTime::from_nanos)
     }
 
+    /// Returns whether the stored time of the next occurrence skips earlier ones, because it was
+    /// computed while the clock was ahead. A small difference is ignored, so that a leader whose
+    /// clock is slightly behind does not repeat the occurrence that has just run.
+    pub fn is_too_late(&self, due: UnixTime, now: UnixTime) -> bool {
+        let tolerance = std::time::Duration::from_secs(60);
+        self.next_after(now + tolerance).is_some_and(|next| due > next)
+    }
+
     /// Counts the occurrences from `first` to `now`, inclusive, up to `MAX_OCCURRENCES`. `first`
     /// must be an occurrence.
     pub fn count_occurrences(&self, first: UnixTime, now: UnixTime) -> u64 {

@@ -1,7 +1,7 @@
 //! The orchestrator. Determines the number, slots and specs of a service's tasks and handles
 //! terminated tasks. Scheduling and address allocation happen in later stages.
 
-mod clock_skew;
+pub(crate) mod clock_skew;
 pub(crate) mod dependents;
 pub(crate) mod depends_on;
 mod drain;
@@ -35,6 +35,7 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &Id<Service>) -> Wake
 /// Like [`orchestrate`], but without the shortcut for services that are already settled.
 pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) -> WakeupTime {
     let mut wakeup = WakeupTime::default();
+    clock_skew::correct_service(pass, service_id);
     orphan::orphan_tasks(pass, service_id, &mut wakeup);
 
     let Some(service) = pass.service(service_id).cloned() else {

@@ -295,6 +295,11 @@ impl<'a> Pass<'a> {
 
     /// Returns the task's creation time, or the current time if it was created in this pass.
     pub(crate) fn created_at(&self, task: &Task) -> UnixTime {
-        task.meta().and_then(|m| m.created_at.as_ref()).map_or(self.now, UnixTime::from)
+        let Some(meta) = task.meta() else { return self.now };
+
+        // The creation time cannot be corrected, but the correction of a task that was created
+        // while the clock was ahead counts as an update.
+        let times = [meta.created_at, meta.updated_at];
+        times.into_iter().flatten().map(UnixTime::from).min().unwrap_or(self.now)
     }
 }

@@ -24,6 +24,7 @@ use swarm_raft_store::{
 use tokio_util::sync::CancellationToken;
 
 use self::quarantine::Quarantine;
+use super::orchestrate::clock_skew::ClockStep;
 use super::orchestrate::settled::is_normal_progress;
 use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
@@ -119,6 +120,8 @@ pub(super) struct Runner {
     backlog: Backlog,
     cache: PassCache,
     quarantine: Quarantine,
+    /// The leader restarts the runner after each step of the clock, so this is later than all.
+    started_at: UnixTime,
     wakeup_times: BTreeMap<IdBuf<Service>, UnixTime>,
     volume_wakeup_times: BTreeMap<IdBuf<Volume>, UnixTime>,
     waiting_services: BTreeSet<IdBuf<Service>>,
@@ -130,6 +133,7 @@ impl Runner {
     pub(super) fn new(store: Store, clock: Clock) -> Runner {
         Runner {
             store,
+            started_at: clock.now(),
             clock,
             planner: plan_with_random_ids,
             scope: Scope::full(),
@@ -280,6 +284,10 @@ impl Runner {
         self.quarantine.exclude_from(&mut scope, &view);
 
         let now = self.clock.now();
+        let size = self.clock.unconfirmed_step();
+        self.cache.clock_step =
+            (!size.is_zero()).then_some(ClockStep { size, noticed_at: self.started_at });
+
         let store = self.store.clone();
         let result = store.transact(now, |tx| self.write_plan(tx, now, &scope)).await;
 

@@ -104,9 +104,7 @@ where
     async fn handle(mut self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let is_forwarded = restore_caller(&self.authorizer, &mut request)?;
         match wait_for_leader(&mut self.leader_state, &self.not_ready).await? {
-            LeaderState::Local { term_ended, .. } => {
-                self.handle_locally(request, term_ended).await
-            }
+            LeaderState::Local { term_ended, .. } => self.handle_locally(request, term_ended).await,
             // Prevent a forwarding loop between two managers that each consider the other the
             // leader.
             LeaderState::Remote { .. } if is_forwarded => {

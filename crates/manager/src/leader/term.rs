@@ -186,7 +186,7 @@ impl TermRunner {
         raft_term: u64,
     ) -> Result<(), TermError> {
         let term_ended = self.cancel.child_token();
-        let mut actors = JoinSet::new();
+        let mut actors = Actors::default();
         let term_changed = |state: &Leadership| !state.is_leader || state.term != raft_term;
 
         let mut outcome = tokio::select! {
@@ -204,10 +204,7 @@ impl TermRunner {
 
         self.publish(LeaderState::Unknown);
         term_ended.cancel();
-        let join_all = async { while actors.join_next().await.is_some() {} };
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, join_all).await.is_err() {
-            actors.shutdown().await;
-        }
+        tokio::join!(join_all(&mut actors.services), join_all(&mut actors.jobs));
         outcome
     }
 
@@ -229,7 +226,7 @@ impl TermRunner {
     async fn run_actors(
         &self,
         term_ended: &CancellationToken,
-        actors: &mut JoinSet<ActorExit>,
+        actors: &mut Actors,
     ) -> TermError {
         while let Err(error) = self.take_over().await {
             if !is_timeout(&error) {
@@ -239,11 +236,29 @@ impl TermRunner {
             tokio::time::sleep(RETRY_DELAY).await;
         }
 
-        let services = Arc::new(self.start_actors(term_ended, actors));
+        let services = Arc::new(self.start_services(term_ended, &mut actors.services));
+        let dispatcher = services.dispatcher.clone();
+        let mut stop_jobs = self.start_jobs(&dispatcher, term_ended, &mut actors.jobs);
         self.publish(LeaderState::Local { services, term_ended: term_ended.clone() });
         tracing::info!("this manager is now the leader");
 
-        match actors.join_next().await {
+        let exit = loop {
+            tokio::select! {
+                exit = actors.services.join_next() => break exit,
+                exit = actors.jobs.join_next() => break exit,
+                () = self.clock.wait_for_step() => {}
+            }
+
+            // The jobs have derived timers and histories from the former time. They start again as
+            // they would on a new leader, whose clock can differ too. The sessions stay open,
+            // because a wrong clock can make the certificates invalid that new ones need.
+            tracing::warn!("the system clock has jumped; restarting the leader's jobs");
+            stop_jobs.cancel();
+            join_all(&mut actors.jobs).await;
+            stop_jobs = self.start_jobs(&dispatcher, term_ended, &mut actors.jobs);
+        };
+
+        match exit {
             Some(Ok(Ok(name))) => TermError::ActorExited(name),
             Some(Ok(Err(error))) => error,
             Some(Err(error)) => TermError::ActorPanicked(error),
@@ -260,24 +275,14 @@ impl TermRunner {
         membership::store_manager_addresses(&self.store, &self.clock, &members).await
     }
 
-    fn start_actors(
+    /// Starts the dispatcher and the log broker.
+    fn start_services(
         &self,
         term_ended: &CancellationToken,
         actors: &mut JoinSet<ActorExit>,
     ) -> LeaderServices {
         let store = &self.store;
         let managers = Managers::Replicated(self.replica.clone());
-
-        let reconciler = swarm_orchestrator::run_with_clock(
-            store.clone(),
-            self.clock.clone(),
-            self.statuses.clone(),
-            term_ended.clone(),
-        );
-        actors.spawn(async {
-            reconciler.await.map_err(TermError::Reconciler)?;
-            Ok("reconciler")
-        });
 
         let dispatcher = Dispatcher::with_managers(
             store.clone(),
@@ -295,25 +300,49 @@ impl TermRunner {
             Ok("log broker")
         });
 
+        LeaderServices { dispatcher, log_broker }
+    }
+
+    /// Starts the reconciler and the controllers. Returns a token that stops only them.
+    fn start_jobs(
+        &self,
+        dispatcher: &Dispatcher,
+        term_ended: &CancellationToken,
+        actors: &mut JoinSet<ActorExit>,
+    ) -> CancellationToken {
+        let store = &self.store;
+        let stop = term_ended.child_token();
+
+        let reconciler = swarm_orchestrator::run_with_clock(
+            store.clone(),
+            self.clock.clone(),
+            self.statuses.clone(),
+            stop.clone(),
+        );
+        actors.spawn(async {
+            reconciler.await.map_err(TermError::Reconciler)?;
+            Ok("reconciler")
+        });
+
         let term = Term {
             store: store.clone(),
             clock: self.clock.clone(),
             dispatcher: dispatcher.clone(),
         };
-        let mut controllers = self.core_controllers(&dispatcher);
+        let mut controllers = self.core_controllers(dispatcher);
         (self.controllers)(&term, &mut controllers);
         let run = controllers.run(
             store.clone(),
             self.clock.clone(),
             self.statuses.clone(),
-            term_ended.clone(),
+            stop.clone(),
         );
         actors.spawn(async {
             run.await;
             Ok("controllers")
         });
 
-        LeaderServices { dispatcher, log_broker }
+        stop
     }
 
     /// Returns the controllers that every leader runs.
@@ -364,6 +393,23 @@ impl TermRunner {
             tokio::time::sleep(RETRY_DELAY).await;
         };
         self.cancel.run_until_cancelled(handover).await;
+    }
+}
+
+/// The tasks of one term.
+#[derive(Default)]
+struct Actors {
+    /// They serve the nodes, and last for the whole term.
+    services: JoinSet<ActorExit>,
+    /// They keep no state that matters, and can be restarted.
+    jobs: JoinSet<ActorExit>,
+}
+
+/// Waits for actors that were asked to stop, and aborts those that do not.
+async fn join_all(actors: &mut JoinSet<ActorExit>) {
+    let stopped = async { while actors.join_next().await.is_some() {} };
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, stopped).await.is_err() {
+        actors.shutdown().await;
     }
 }
 

@@ -97,12 +97,13 @@ impl SnapshotScheduler {
         }
 
         let due_at = match newest {
+            // The clock has gone back, and the age of that snapshot is unknown.
+            Some(newest) if saved_at(&newest) > now => now,
             Some(newest) => saved_at(&newest) + interval,
+            None if self.started_at > now => now,
             None => self.started_at + interval.min(INITIAL_DELAY),
         };
-        // Cap the delay in case the clock was set back and the latest snapshot has a future
-        // timestamp.
-        Some(due_at.duration_since(now).unwrap_or_default().min(interval))
+        Some(due_at.duration_since(now).unwrap_or_default())
     }
 
     async fn save(&self) -> Result<(), ArchiveError> {

@@ -104,8 +104,8 @@ impl CertificateRenewer {
             names: self.subject_names(message),
             issuer: message.issuer.clone(),
         };
-        let renew_at = self.tls.borrow().as_ref().map(|tls| tls.renew_at);
-        let is_fresh = renew_at.is_some_and(|at| SystemTime::now() < at);
+        let fresh_period = self.tls.borrow().as_ref().map(|tls| tls.not_before..tls.renew_at);
+        let is_fresh = fresh_period.is_some_and(|period| period.contains(&SystemTime::now()));
         if is_fresh && issued_for.as_ref() == Some(&inputs) {
             return Ok(());
         }

@@ -15,6 +15,7 @@ use swarm_rpc::{
     RecoverCertificateRequest, RenewCertificateRequest, RenewCertificateResponse, SessionMessage,
 };
 use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::state::StateDir;
@@ -30,8 +31,11 @@ const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between expiry checks. Polling is needed because timers do not advance while
-/// the host is suspended.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// the host is suspended, and because the clock can step.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum time between scheduled renewals. While this node's clock is far off, every new
+/// certificate is due at once.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Error from a failed renewal, which is retried later.
 #[derive(Debug, thiserror::Error)]
@@ -72,9 +76,17 @@ impl CertificateRenewer {
     /// Renews the certificate on schedule until dropped.
     pub async fn run(&self, managers: watch::Receiver<Vec<String>>) {
         let schedule = RenewalSchedule::default();
+        let mut paused_until = Instant::now();
         loop {
-            let renew_at = schedule.renewal_time(&self.credentials.identity());
+            let identity = self.credentials.identity();
+            if SystemTime::now() < identity.received_at {
+                // The clock was set back after the last renewal, so the next one can be useful.
+                paused_until = Instant::now();
+            }
+
+            let renew_at = schedule.renewal_time(&identity, SystemTime::now());
             let wait = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
+            let wait = wait.max(paused_until.saturating_duration_since(Instant::now()));
 
             let is_urgent = tokio::select! {
                 () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
@@ -84,7 +96,7 @@ impl CertificateRenewer {
                     self.is_urgent()
                 }
             };
-            if !is_urgent && SystemTime::now() < renew_at {
+            if !is_urgent && (SystemTime::now() < renew_at || Instant::now() < paused_until) {
                 continue;
             }
 
@@ -95,6 +107,8 @@ impl CertificateRenewer {
                 if is_urgent {
                     self.urgent_renewal.notify_one();
                 }
+            } else {
+                paused_until = Instant::now() + MIN_RENEWAL_INTERVAL;
             }
         }
     }
@@ -187,10 +201,12 @@ impl CertificateRenewer {
         };
 
         // The local clock may be behind. If the connection fails late in the certificate's
-        // lifetime, the manager may already consider the certificate expired.
+        // lifetime, the manager may already consider the certificate expired. It also rejects one
+        // that is not valid yet.
         let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
-        let may_be_expired = no_connection && now >= renewal_time(current, 1.0);
-        if !current.is_expired(now) && !may_be_expired {
+        let is_outside_validity = now >= renewal_time(current, 1.0) || now < current.not_before;
+        let may_be_invalid = no_connection && is_outside_validity;
+        if !current.is_expired(now) && !may_be_invalid {
             return Err(cert_error);
         }
 
@@ -207,7 +223,12 @@ impl CertificateRenewer {
 struct RenewalSchedule(RandomState);
 
 impl RenewalSchedule {
-    fn renewal_time(&self, identity: &Identity) -> SystemTime {
+    fn renewal_time(&self, identity: &Identity, now: SystemTime) -> SystemTime {
+        // The certificate was issued while a clock was ahead, and no other node accepts it.
+        if now < identity.not_before {
+            return SystemTime::UNIX_EPOCH;
+        }
+
         let hash = self.0.hash_one(&identity.certificate_pem);
         renewal_time(identity, hash as f64 / u64::MAX as f64)
     }

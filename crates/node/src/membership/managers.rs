@@ -22,7 +22,7 @@ pub struct KnownManagers {
     address_book: AddressBook,
     /// The manager on this node, if any. The mutex is held while it is starting.
     local_manager: Mutex<Option<Manager>>,
-    /// Addresses to connect to, in no particular order.
+    /// Addresses to connect to, with this node's own address last.
     addresses: watch::Sender<Vec<String>>,
 }
 
@@ -124,6 +124,8 @@ impl KnownManagers {
         }
 
         addresses.retain(|addr| has_local_manager || *addr != settings.advertise_addr);
+        // A renewal tries them in order. If this host's clock is wrong, another manager's is not.
+        addresses.sort_by_key(|addr| *addr == settings.advertise_addr);
 
         self.addresses.send_if_modified(|current| {
             let differs = *current != addresses;

@@ -250,7 +250,11 @@ impl Authenticator {
     /// keep working while no manager is reachable.
     fn is_allowed_client(&self, digest: &str) -> bool {
         !digest.is_empty()
-            && self.session.borrow().find_last_known_client(|client| client.digest == digest).is_some()
+            && self
+                .session
+                .borrow()
+                .find_last_known_client(|client| client.digest == digest)
+                .is_some()
     }
 
     /// Validates the bearer token. The token file is read on each request to support rotation.

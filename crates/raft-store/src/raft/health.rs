@@ -44,7 +44,8 @@ struct Follower {
 
 impl Follower {
     fn tick(&mut self, tick: Duration, responds: bool, match_index: Option<u64>, last_index: u64) {
-        let is_stuck = responds && match_index == self.match_index && match_index < Some(last_index);
+        let is_stuck =
+            responds && match_index == self.match_index && match_index < Some(last_index);
         self.stuck_for = if is_stuck { self.stuck_for + tick } else { Duration::ZERO };
         self.silent_for = if responds { Duration::ZERO } else { self.silent_for + tick };
         self.match_index = match_index;
@@ -68,7 +69,11 @@ struct Handover {
 
 /// Decides whether the leader of `voter_count` voters hands over. If its disk is stalled,
 /// `stalled_at` is the first index that it has not written.
-fn decide(voter_count: usize, candidates: &[Candidate], stalled_at: Option<u64>) -> Option<Handover> {
+fn decide(
+    voter_count: usize,
+    candidates: &[Candidate],
+    stalled_at: Option<u64>,
+) -> Option<Handover> {
     let majority = quorum(voter_count);
 
     let mut eligible: Vec<&Candidate> = Vec::new();

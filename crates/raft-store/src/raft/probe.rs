@@ -13,11 +13,11 @@ use futures::stream::FuturesUnordered;
 use prost::Message;
 use tokio::time::{Instant, timeout};
 
+use super::LogId;
 use super::consensus::Consensus;
 use super::peers::{FoundLeader, Startup};
 use super::wire;
 use super::wire::{LeaderComplaint, ProbeOrigin, WireProbeRequest, WireProbeResponse};
-use super::LogId;
 use crate::error::StoreError;
 use crate::member::Member;
 use crate::transport::RaftRpc;
@@ -160,7 +160,8 @@ impl Consensus {
     async fn probe_with_origin(&self, member: &Member) -> Option<WireProbeResponse> {
         let origin = ProbeOrigin { instance: self.peers.instance, addr: self.addr.clone() };
         let request = WireProbeRequest { origin: Some(origin), ..WireProbeRequest::default() };
-        let response = timeout(self.probe_timeout(), self.probe(member, request)).await.ok()?.ok()?;
+        let response =
+            timeout(self.probe_timeout(), self.probe(member, request)).await.ok()?.ok()?;
 
         if member.raft_id == self.raft_id {
             if response.instance != self.peers.instance {

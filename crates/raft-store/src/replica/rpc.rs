@@ -12,7 +12,6 @@ use tokio_stream::StreamExt;
 
 use super::{Replica, fatal_error};
 use crate::error::StoreError;
-use crate::raft::{Snapshot, Types, Vote};
 use crate::raft::consensus::Consensus;
 use crate::raft::snapshot::SnapshotDecoder;
 use crate::raft::state_machine::StateSnapshot;
@@ -22,6 +21,7 @@ use crate::raft::wire::{
     WireSnapshotResponse, WireTransferRequest, WireTransferResponse, WireVoteRequest,
     WireVoteResponse,
 };
+use crate::raft::{Snapshot, Types, Vote};
 use crate::transport::{ChunkStream, RaftRpc};
 
 /// Lower bound in bytes for the estimated size of an incoming snapshot.

@@ -60,6 +60,8 @@ pub struct ApiTls {
     certified_key: Arc<CertifiedKey>,
     /// Time at which half of the certificate's lifetime has elapsed.
     pub renew_at: SystemTime,
+    /// Start of the certificate's validity period.
+    pub not_before: SystemTime,
 }
 
 impl ApiTls {
@@ -88,6 +90,7 @@ impl ApiTls {
             optional_auth_config: server_config(optional, certified_key.clone())?,
             certified_key,
             renew_at: issued_at + lifetime / 2,
+            not_before: issued_at - BACKDATE,
         })
     }
 

@@ -48,7 +48,9 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
     recorder.check()?;
-    Ok(format!("handover after {blocked:?} with a closed port, and {stalled:?} with a stalled disk"))
+    Ok(format!(
+        "handover after {blocked:?} with a closed port, and {stalled:?} with a stalled disk"
+    ))
 }
 
 async fn block_leader(world: &World) -> Result<Duration, String> {
@@ -129,7 +131,10 @@ fn diagnosis(world: &World) -> Option<(usize, Vec<(String, MemberFault)>)> {
 }
 
 /// Waits until the leader reports exactly `expected`, and returns its host.
-async fn wait_for_faults(world: &World, expected: &[(String, MemberFault)]) -> Result<usize, String> {
+async fn wait_for_faults(
+    world: &World,
+    expected: &[(String, MemberFault)],
+) -> Result<usize, String> {
     let start = Instant::now();
     loop {
         match diagnosis(world) {

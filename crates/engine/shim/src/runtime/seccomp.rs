@@ -42,7 +42,8 @@ pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, Operatio
         return Ok(bpf);
     }
 
-    let bpf = export(|file| compile(plan, caps, file)).context("failed to compile seccomp filter")?;
+    let bpf =
+        export(|file| compile(plan, caps, file)).context("failed to compile seccomp filter")?;
     // If the file cannot be written, as on a full disk, the next container compiles it again.
     let _ = fs::create_dir_all(&plan.seccomp_dir)
         .and_then(|()| swarm_disk::write_atomic(&path, 0o600, &with_checksum(&bpf)));

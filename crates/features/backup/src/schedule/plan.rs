@@ -206,7 +206,7 @@ impl<'a> Timer<'a> {
         Self { due, schedule, error }
     }
 
-    /// Recomputes the due time if the schedule has changed.
+    /// Recomputes the due time if the schedule has changed, or the clock has gone back.
     fn follow(self, schedule: Option<&Schedule>, now: UnixTime) {
         let text = match schedule {
             None => String::new(),
@@ -214,7 +214,11 @@ impl<'a> Timer<'a> {
             Some(Schedule { cron, timezone, .. }) => format!("{cron} ({timezone})"),
         };
 
-        if *self.schedule != text || schedule.is_none() {
+        let cron = schedule.and_then(|schedule| CronSchedule::parse(schedule).ok());
+        let due = self.due.as_ref().map(UnixTime::from);
+        let is_too_late = cron.zip(due).is_some_and(|(cron, due)| cron.is_too_late(due, now));
+
+        if *self.schedule != text || schedule.is_none() || is_too_late {
             *self.due = schedule.and_then(|schedule| next_occurrence(schedule, now));
             *self.schedule = text;
         }

@@ -59,7 +59,7 @@ impl Controller for CertificateInventory {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        let has_more = pass(&self.store, self.clock.system_time()).await?;
+        let has_more = pass(&self.store, &self.clock).await?;
         Ok(if has_more { Next::immediately() } else { Next::after(CHECK_INTERVAL) })
     }
 }
@@ -79,7 +79,9 @@ fn affects_certificates(change: &Change) -> bool {
 }
 
 /// Commits one batch of changes. Returns whether there may be more.
-pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiError> {
+pub(super) async fn pass(store: &Store, clock: &Clock) -> Result<bool, ApiError> {
+    let now = clock.system_time();
+    let retention_time = clock.retention_time();
     let view = store.view();
     let Some(cluster) = view.cluster() else {
         return Ok(false);
@@ -96,7 +98,8 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
         return create.await;
     };
 
-    let planned = tokio::task::spawn_blocking(move || plan(&view, &authority, now)).await;
+    let planned =
+        tokio::task::spawn_blocking(move || plan(&view, &authority, now, retention_time)).await;
     let writes = planned.map_err(internal)?.map_err(internal)?;
     if writes.is_empty() {
         return Ok(false);
@@ -131,7 +134,12 @@ fn has_version(tx: &Transaction, id: &Id<Certificate>, version: u64) -> bool {
 }
 
 /// Returns up to `BATCH_SIZE` writes. Hosts with routes take precedence over unused certificates.
-fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<Write>, CaError> {
+fn plan(
+    view: &View,
+    authority: &HttpAuthority,
+    now: SystemTime,
+    retention_time: UnixTime,
+) -> Result<Vec<Write>, CaError> {
     let Some(cluster) = view.cluster() else { return Ok(Vec::new()) };
     let planner = Planner { view, cluster, authority, now };
     let requested = source::requested(view);
@@ -153,7 +161,7 @@ fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<W
     let unused =
         view.all::<Certificate>().filter(|certificate| !requested.contains_key(certificate.host()));
     let remaining = BATCH_SIZE - writes.len();
-    writes.extend(retire(unused.collect(), UnixTime::from(now)).take(remaining));
+    writes.extend(retire(unused.collect(), retention_time).take(remaining));
     Ok(writes)
 }
 
@@ -240,10 +248,13 @@ impl Planner<'_> {
             CertificateIssuer::Auto | CertificateIssuer::Cluster => None,
         };
         set_problem(certificate, problem, now);
+        schedule::correct_backoff(certificate, now);
         certificate.source = Some(source);
         certificate.unused_since = None;
 
-        if needs_cluster_certificate(certificate, selected.is_some(), now) {
+        // A clock that was reset would replace a good certificate with an expired one.
+        let is_clock_reset = certificate.current.is_some() && self.cluster.was_created_after(now);
+        if !is_clock_reset && needs_cluster_certificate(certificate, selected.is_some(), now) {
             let issued = self.authority.issue(&host, self.now)?;
             certificate.current = Some(schedule::with_renewal_time(issued, now));
 
@@ -314,7 +325,10 @@ fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: 
         }
         CertificateIssuer::Secret => is_selected,
         CertificateIssuer::Auto | CertificateIssuer::Cluster => {
-            is_requested || current.renew_at.as_ref().is_none_or(|time| UnixTime::from(time) <= now)
+            // A certificate that is not valid yet was issued while the clock was ahead.
+            is_requested
+                || current.valid_from() > now
+                || current.renew_at.as_ref().is_none_or(|time| UnixTime::from(time) <= now)
         }
     }
 }

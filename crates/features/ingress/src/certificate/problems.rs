@@ -13,7 +13,7 @@ const MAX_TRANSIENT_ATTEMPTS: u32 = 3;
 const CERTIFICATE_INVALID: Kind = Kind::new(
     "certificate-invalid",
     Severity::Error,
-    "Clients reject the certificate of a route: it has expired or was not issued.",
+    "Clients reject the certificate of a route: it is outside its validity period or was not issued.",
 )
 .notifies(EventType::CertificateFailed);
 const CERTIFICATE_NOT_RENEWED: Kind = Kind::new(
@@ -73,6 +73,17 @@ fn problem(certificate: &Certificate, now: UnixTime) -> Option<Problem> {
     let current = certificate.current.as_ref()?;
     let expires_at = Timestamp::from(current.expires_at());
     let is_expired = current.expires_at() <= now;
+
+    if current.valid_from() > now {
+        return Some(Problem {
+            key: "premature",
+            message: format!("it is not valid before {}", Timestamp::from(current.valid_from())),
+            is_transient: false,
+            remedy: "check the clock of the leader".to_owned(),
+            is_outage: true,
+        });
+    }
+
     let (key, expiry) = if is_expired {
         ("expired", Some(format!("it expired at {expires_at}")))
     } else if current.expiring_at() <= now {

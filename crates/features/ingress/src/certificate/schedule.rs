@@ -122,6 +122,18 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
     });
 }
 
+/// Shifts the backoff of a failure that was recorded while the clock was ahead back to `now`.
+pub(super) fn correct_backoff(certificate: &mut Certificate, now: UnixTime) {
+    let Some(failure) = &mut certificate.failure else { return };
+    let failed_at = failure.failed_at.map_or(now, UnixTime::from);
+    let skew = failed_at.saturating_duration_since(now);
+
+    if skew > MIN_TRANSIENT_DELAY {
+        failure.failed_at = Some(now.into());
+        failure.retry_at = failure.retry_at.map(|time| (UnixTime::from(time) - skew).into());
+    }
+}
+
 /// Returns a failure that is not retried until the configuration changes.
 pub(super) fn new_failure(
     problem: CertificateProblem,

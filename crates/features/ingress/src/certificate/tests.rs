@@ -59,7 +59,9 @@ impl World {
     ) -> Result<(), ApiError> {
         let now = UnixTime::from(self.now);
         self.store.transact(now, |tx| change(tx).and_then(|()| check_writes(tx, now))).await?;
-        while inventory::pass(&self.store, self.now).await? {}
+        let now = self.now;
+        let clock = swarm_controller::clock::Clock::new(move || now);
+        while inventory::pass(&self.store, &clock).await? {}
         Ok(())
     }
 
@@ -122,6 +124,26 @@ async fn cluster_ca_issues_renews_and_removes() {
     assert_ne!(world.current().serial, first.serial);
     world.remove_route().await;
     assert_eq!(world.certificate(), None);
+}
+
+#[tokio::test]
+async fn certificate_from_a_clock_that_was_ahead_is_reported_and_replaced() {
+    let mut world = World::new(Cluster::default()).await;
+    world.add_route(None).await.unwrap();
+    world.advance(365 * DAY).await;
+
+    world.now -= 365 * DAY;
+    let now = UnixTime::from(world.now);
+    assert_eq!(world.certificate().unwrap().state(now), CertificateState::Pending);
+    assert_eq!(Certificates.problems(&world.store.view(), now).len(), 1);
+
+    world.advance(Duration::ZERO).await;
+    assert_eq!(world.certificate().unwrap().state(now), CertificateState::Valid);
+
+    let serial = world.current().serial;
+    world.now -= 365 * DAY;
+    world.advance(Duration::ZERO).await;
+    assert_eq!(world.current().serial, serial, "a clock that was reset should replace nothing");
 }
 
 #[tokio::test]

@@ -37,6 +37,14 @@ impl NodeCa {
             self.record_failure(now, ApiError::Denied(message))
         })?;
 
+        // The node would replace a good certificate with an expired one, which it could not recover
+        // later, because it seems older than the recorded one.
+        let is_premature = claim.not_before > swarm_api::time::timestamp(now).seconds;
+        if is_premature && cluster.was_created_after(now.into()) {
+            let message = "this manager's clock is set to a time before the swarm was created";
+            return Err(ApiError::Unavailable(message.into()));
+        }
+
         let node_id = claim.node_id;
         if is_removed(&view, Id::new(&node_id)) {
             return Err(ApiError::NodeRemoved(node_id));

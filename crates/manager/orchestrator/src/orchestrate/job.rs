@@ -60,6 +60,7 @@ fn start_due_run(now: UnixTime, service: &mut Service, wakeup: &mut WakeupTime) 
 
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(UnixTime::from);
+    let due = due.filter(|time| !cron.is_too_late(*time, now));
     if let Some(time) = due.filter(|time| *time > now) {
         return wakeup.request_at(time);
     }
@@ -70,7 +71,7 @@ fn start_due_run(now: UnixTime, service: &mut Service, wakeup: &mut WakeupTime) 
         wakeup.request_at(time);
     }
 
-    // A job that has just been created has no due time yet.
+    // A job that has just been created has no due time yet, and a wrong one was discarded.
     let Some(due) = due else { return };
     let count = cron.count_occurrences(due, now);
     let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);

@@ -6,6 +6,7 @@ use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::{Node, Service, TaskState};
 
+use super::clock_skew::retention_deadline;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
@@ -18,7 +19,8 @@ const ORPHAN_TIMEOUT_HOURS: u64 = 24;
 pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>, wakeup: &mut WakeupTime) {
     let mut orphaned = Vec::new();
     for task in pass.tasks_of_service(service_id).filter(|t| t.occupies_node()) {
-        match pass.node_of(task).and_then(orphan_deadline) {
+        let deadline = pass.node_of(task).and_then(orphan_deadline);
+        match deadline.map(|deadline| retention_deadline(pass, deadline)) {
             Some(time) if time > pass.now => wakeup.request_at(time),
             Some(_) => orphaned.push(task.id().to_owned()),
             None => {}

@@ -57,6 +57,10 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
         }
         Some(_) => return None,
     };
+
+    // The node measures its lease with a monotonic clock, so a forward step does not shorten it.
+    let step = pass.cache.clock_step;
+    let last_contact = step.map_or(last_contact, |step| last_contact.max(step.noticed_at));
     Some(last_contact + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
 }
 

@@ -28,6 +28,18 @@ fn replacement_starts_after_lease_expires() {
 }
 
 #[test]
+fn backward_clock_step_does_not_extend_the_lease() {
+    let mut world = world_with_singleton();
+    let node_id = active_task(&world).node_id;
+    world.set_node_state(&node_id, NodeState::NodeDown);
+    world.run_passes();
+
+    world.now = world.now - 3600 * SECOND;
+    world.advance_secs(19);
+    assert_eq!(active_task(&world).state(), TaskState::Running);
+}
+
+#[test]
 fn waits_for_lease_of_removed_node_or_slot() {
     let mut world = world_with_singleton();
     let node = active_task(&world).node_id;

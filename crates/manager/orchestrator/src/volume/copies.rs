@@ -10,6 +10,7 @@ use swarm_api::{Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOper
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
 use crate::meets_constraints;
+use crate::orchestrate::clock_skew;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
@@ -42,7 +43,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
 
     // An outdated copy may be the only data left while the current copy is unavailable.
     if unavailable_reason(pass.view, &volume).is_none() {
-        expire_copies(&mut volume, pass.now, wakeup);
+        expire_copies(pass, &mut volume, wakeup);
     }
 
     pass.put_volume(volume);
@@ -137,12 +138,15 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 }
 
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
-fn expire_copies(volume: &mut Volume, now: UnixTime, wakeup: &mut WakeupTime) {
+fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) {
     // Newest first, so that `index` exceeds the limit for the oldest copies.
     let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
     for (index, copy) in unexpired.enumerate() {
-        match copy.expires_at.as_ref().map(UnixTime::from) {
-            Some(time) if time > now && index < MAX_UNEXPIRED_COPIES => wakeup.request_at(time),
+        let expires_at = copy.expires_at.as_ref().map(UnixTime::from);
+        match expires_at.map(|time| clock_skew::retention_deadline(pass, time)) {
+            Some(time) if time > pass.now && index < MAX_UNEXPIRED_COPIES => {
+                wakeup.request_at(time)
+            }
             _ => copy.expired = true,
         }
     }

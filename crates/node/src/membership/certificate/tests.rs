@@ -194,11 +194,19 @@ fn renewal_time_is_selected_once_per_certificate() {
     let schedule = RenewalSchedule::default();
     let offset_in_window = |_| {
         let identity = identity(&root, "w1", NodeRole::Worker, Duration::ZERO);
-        let renew_at = schedule.renewal_time(&identity);
-        assert_eq!(schedule.renewal_time(&identity), renew_at);
+        let renew_at = schedule.renewal_time(&identity, SystemTime::now());
+        assert_eq!(schedule.renewal_time(&identity, SystemTime::now()), renew_at);
         assert!(renew_at <= renewal_time(&identity, 1.0));
         renew_at.duration_since(renewal_time(&identity, 0.0)).unwrap()
     };
     let [first, second] = [(); 2].map(offset_in_window);
     assert_ne!(first, second);
+}
+
+#[test]
+fn certificate_from_the_future_is_due_at_once() {
+    let root = Root::generate("c1", SystemTime::now()).unwrap();
+    let identity = identity(&root, "w1", NodeRole::Worker, Duration::ZERO);
+    let corrected = SystemTime::now() - 365 * DAY;
+    assert!(RenewalSchedule::default().renewal_time(&identity, corrected) <= corrected);
 }
