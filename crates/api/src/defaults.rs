@@ -13,6 +13,8 @@ use crate::time::to_proto;
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Time for which a new task is monitored before the update continues.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
+/// Time within which a new task must listen on the ports that its predecessor serves.
+pub const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of slots updated concurrently.
 pub const UPDATE_PARALLELISM: u64 = 1;
 /// Time to wait for a container to stop before killing it.

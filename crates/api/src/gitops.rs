@@ -81,8 +81,8 @@ impl FollowSpec {
 
     /// Returns the names of the referenced secrets.
     pub fn secret_names(&self) -> impl Iterator<Item = &str> {
-        let names = [self.credentials_secret.as_str(), self.webhook_secret.as_str()];
-        names.into_iter().filter(|name| !name.is_empty())
+        let names = [&self.credentials_secret, &self.webhook_secret, &self.registry_auth_secret];
+        names.into_iter().map(String::as_str).filter(|name| !name.is_empty())
     }
 }
 

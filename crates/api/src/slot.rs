@@ -24,3 +24,10 @@ pub fn group<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Slots<'a> {
     }
     slots
 }
+
+/// Returns how often the tasks of a service were restarted with their current spec after they had
+/// exited.
+pub fn restart_count<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> u64 {
+    let slots = group(tasks);
+    slots.values().filter_map(|tasks| tasks.first()).map(|task| u64::from(task.restart_count)).sum()
+}

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::objects;
 
+/// Response header with the time from which the history of events is complete, in nanoseconds since
+/// the Unix epoch. Docker does not send it.
+pub const COMPLETE_SINCE_HEADER: &str = "swarm-events-complete-since";
+
 /// Event on a container, service or other object.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

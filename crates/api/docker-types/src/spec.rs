@@ -100,6 +100,7 @@ objects! {
         monitor: ZeroIsUnset<Nanos> [omitempty],
         max_failure_ratio: f64,
         order: Name<UpdateOrder>,
+        ready_timeout: Extension<ZeroIsUnset<Nanos>> [omitempty],
     }
 
     /// The steps and tolerances of canary releases. The tolerances are percentages.

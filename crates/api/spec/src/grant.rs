@@ -313,6 +313,7 @@ fn allow_update_config(config: &UpdateConfig) {
         monitor: _,
         max_failure_ratio: _,
         order: _,
+        ready_timeout: _,
     } = config;
 }
 

@@ -138,6 +138,9 @@ impl TaskStatus {
     pub fn truncate_messages(&mut self) {
         sanitize::truncate_middle(&mut self.message, sanitize::MAX_MESSAGE_LEN);
         sanitize::truncate_middle(&mut self.err, sanitize::MAX_MESSAGE_LEN);
+        if let Some(observations) = &mut self.observations {
+            observations.truncate();
+        }
         if let Some(container) = &mut self.container {
             sanitize::truncate_middle(&mut container.userns_fallback, MAX_USERNS_FALLBACK_LEN);
         }

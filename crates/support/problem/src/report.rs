@@ -82,6 +82,12 @@ impl Entry<'_> {
         self
     }
 
+    /// Names the task whose log explains the problem.
+    pub fn log_of(self, task_id: &str) -> Self {
+        task_id.clone_into(&mut self.0.task_id);
+        self
+    }
+
     /// Withholds the name of the object, the cause and the remedy from all roles except admins.
     pub fn admin_only(self) -> Self {
         self.0.admin_only = true;

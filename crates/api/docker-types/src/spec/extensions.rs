@@ -21,6 +21,14 @@ impl ServiceSpec {
         self.priority.inherit(stored.priority);
         self.routes.inherit(stored.routes);
 
+        let update = (&mut self.update_config, stored.update_config);
+        let rollback = (&mut self.rollback_config, stored.rollback_config);
+        for configs in [update, rollback] {
+            if let (Some(config), Some(stored)) = configs {
+                config.ready_timeout.inherit(stored.ready_timeout);
+            }
+        }
+
         if let (Some(task), Some(stored)) = (&mut self.task_template, stored.task_template) {
             task.singleton.inherit(stored.singleton);
             if let (Some(container), Some(stored)) = (&mut task.container, stored.container) {
