@@ -26,6 +26,7 @@ mod masked_paths;
 mod mount_list;
 mod mounts;
 mod oom;
+pub(crate) mod pressure;
 mod operation_lock;
 mod pending_volumes;
 mod plugin_volumes;

@@ -72,15 +72,15 @@ async fn check(assignments: &Assignments, local_id: &Id<Node>, local_address: &s
         let Some((port, reason)) = outcome else { continue };
         let PublishedPort { addr, node_name, service, target_port } = port;
 
-        let name = format!("{addr} of {node_name} (service {service})");
+        let cause = format!("published port {addr} of {node_name}: {reason}");
         let remedy = format!(
             "check that the tasks listen on port {target_port} on all addresses and that no \
              firewall blocks the port"
         );
         report.add(
             &PUBLISHED_PORT_UNREACHABLE,
-            Object::named("published port", name),
-            reason,
+            Object::named("service", service),
+            cause,
             remedy,
         );
     }

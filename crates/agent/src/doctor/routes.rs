@@ -64,7 +64,7 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
                 address.port()
             );
             let problem = format!("the HTTP proxy cannot connect to {address}: {error}");
-            let object = Object::named("routes", format!("of service {service}"));
+            let object = Object::named("service", service);
             report.add(&ROUTE_PORT_UNREACHABLE, object, problem, remedy);
         }
     }

@@ -2,14 +2,15 @@
 //! when it is listening. A task is stopped only after clients have stopped connecting, and its
 //! network is removed only after all sent data has been acknowledged.
 //!
-//! Every wait has a timeout, because waiting only benefits clients and is not required for
-//! correctness.
+//! These waits only benefit clients, so they end silently at their timeouts. A caller that needs
+//! evidence inspects [`ConnectionMonitor::listening_sockets`].
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use swarm_api::Task;
 use swarm_api::id::Id;
+use swarm_api::{ListeningSockets, Task};
+use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
 use crate::networks::Networks;
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval between checks is the time waited so far divided by this number, within bounds.
 const POLL_DIVISOR: u32 = 8;
-/// Timeout for a task to start listening. Slower applications need a health check.
+/// Timeout for ports that may be unused. An update waits longer for those that were served.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not
 /// serve.
@@ -90,6 +91,21 @@ impl<'a> ConnectionMonitor<'a> {
         // Do not wait if the sockets cannot be listed.
         let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
         self.poll_until(timeout, MIN_LISTEN_POLL_INTERVAL, is_met).await;
+    }
+
+    /// Returns the TCP sockets on which the application listens, ordered by port, or `None` if they
+    /// cannot be listed.
+    pub async fn listening_sockets(&self) -> Option<ListeningSockets> {
+        let listed = self.networks.run_in_sandbox(self.task_id, sock_diag::listening_tcp).await;
+        let sockets = listed.ok()?.ok()?;
+
+        let sorted: BTreeSet<_> = sockets
+            .iter()
+            .filter(|socket| socket.local.ip() != RESOLVER_ADDR.ip())
+            .map(|socket| (socket.local.port(), socket.local))
+            .collect();
+        let addresses = sorted.iter().map(|(_, address)| address.to_string()).collect();
+        Some(ListeningSockets { addresses, truncated: false })
     }
 
     /// Waits until connections stop opening and closing. Draining does not cover clients that have
@@ -215,7 +231,7 @@ fn listening_ports() -> Option<BTreeSet<u16>> {
 }
 
 fn is_non_loopback(socket: &TcpSocket) -> bool {
-    !socket.local.ip().is_loopback()
+    !socket.local.ip().to_canonical().is_loopback()
 }
 
 /// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the

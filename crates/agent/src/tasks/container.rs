@@ -13,6 +13,7 @@ mod files;
 mod hook;
 mod images;
 mod joined;
+mod observe;
 mod resources;
 mod restart;
 mod spec;
@@ -32,7 +33,7 @@ use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::id::IdBuf;
 use swarm_api::{
     ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, PublishMode,
-    Task, Userns, sanitize, stack,
+    Task, TaskObservations, Userns, sanitize, stack,
 };
 use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
@@ -61,6 +62,7 @@ pub use self::docker_sockets::DockerSockets;
 
 use self::create::CreateError;
 pub use self::error::SpecError;
+use self::observe::Observer;
 
 /// Creates the task controllers of this node.
 pub struct NodeExecutor(Arc<NodeContext>);
@@ -130,6 +132,7 @@ impl Executor for NodeExecutor {
             awaiting_volumes: AtomicBool::default(),
             post_start_pending: has_post_start.into(),
             created_volumes: Mutex::default(),
+            observer: Mutex::new(Observer::resume(task)),
         })
     }
 }
@@ -161,6 +164,7 @@ struct ContainerController {
     post_start_pending: AtomicBool,
     /// Names of the volumes that did not exist and were created empty for this task.
     created_volumes: Mutex<BTreeSet<String>>,
+    observer: Mutex<Observer>,
 }
 
 impl Controller for ContainerController {
@@ -363,6 +367,14 @@ impl Controller for ContainerController {
 
     fn created_volumes(&self) -> Vec<String> {
         self.created_volumes.lock().iter().cloned().collect()
+    }
+
+    fn observations(&self) -> Option<TaskObservations> {
+        self.current_observations()
+    }
+
+    fn observations_changed(&self, reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {
+        Box::pin(self.sample_until_changed(reported))
     }
 
     fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>> {

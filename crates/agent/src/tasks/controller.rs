@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_api::id::IdBuf;
-use swarm_api::{ContainerStatus, Network, NetworkAttachment, NodeDescription, PortConfig, Task};
+use swarm_api::{ContainerStatus, Network, NetworkAttachment, NodeDescription, PortConfig, Task, TaskObservations};
 use tokio::sync::watch;
 
 /// Exit status of a container.
@@ -111,6 +111,14 @@ pub trait Controller: Send + Sync + 'static {
     /// Returns the addresses that this node has allocated for the task, each with its network ID.
     fn allocated_addresses(&self) -> Vec<(IdBuf<Network>, std::net::Ipv4Addr)> {
         Vec::new()
+    }
+    /// Returns what is known about the application in the container.
+    fn observations(&self) -> Option<TaskObservations> {
+        None
+    }
+    /// Observes the running container until [`Self::observations`] differs from `reported`.
+    fn observations_changed(&self, _reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
     }
     /// Returns the named volumes that `prepare` created empty.
     fn created_volumes(&self) -> Vec<String> {

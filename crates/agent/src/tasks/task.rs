@@ -80,6 +80,7 @@ pub struct TaskActor {
 enum Event {
     Exited(Result<Exit, StepError>),
     Attached(Result<(), StepError>),
+    Observed,
 }
 
 impl TaskActor {
@@ -336,16 +337,24 @@ impl TaskActor {
 
         let result = loop {
             let networks = self.networks_to_attach();
+            // An observation would cancel an attachment that is in progress.
+            let may_observe = networks.is_none();
+            let observed = controller.observations_changed(self.status.observations.clone());
             let next = async {
                 tokio::select! {
                     biased;
                     result = &mut wait => Event::Exited(result),
                     result = attach(&*controller, networks) => Event::Attached(result),
+                    () = observed, if may_observe => Event::Observed,
                 }
             };
             match self.unless_interrupted(next).await {
                 Some(Event::Exited(result)) => break result,
                 Some(Event::Attached(result)) => self.handle_attach_result(result).await,
+                Some(Event::Observed) => {
+                    self.status.observations = controller.observations();
+                    self.report();
+                }
                 None if self.should_stop() => return,
                 // The networks have changed, and the next iteration attaches them.
                 None => {}
@@ -593,6 +602,7 @@ impl TaskActor {
             self.status.container = Some(container);
         }
         self.status.host_ports = self.controller.host_ports().await;
+        self.status.observations = self.controller.observations();
         for (network_id, address) in self.controller.allocated_addresses() {
             self.status.allocated_addresses.insert(network_id.into(), address.to_string());
         }

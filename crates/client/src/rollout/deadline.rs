@@ -16,6 +16,7 @@ pub fn max_expected_delay(service: &Service) -> Duration {
 
     for config in [&spec.update, &spec.rollback].into_iter().flatten() {
         delays.push(or_zero(config.delay) + or_zero(config.monitor));
+        delays.push(or_zero(config.ready_timeout));
     }
 
     if let Some(restart) = spec.task.as_ref().and_then(|task| task.restart) {

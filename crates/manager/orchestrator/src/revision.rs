@@ -2,7 +2,7 @@
 //! revision for rollback.
 
 use prost_types::Timestamp;
-use swarm_api::{Revision, Service, ServiceSpec};
+use swarm_api::{DeployOutcome, Revision, Service, ServiceSpec};
 
 /// Maximum number of retained revisions, excluding the current spec.
 const MAX_REVISIONS: usize = 10;
@@ -31,7 +31,8 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
     if without_routine_changes(&old) != without_routine_changes(&spec) {
         let number = current_number(service);
-        service.history.push(Revision { number, spec: Some(old.clone()), replaced_at: Some(now) });
+        let spec = Some(old.clone());
+        service.history.push(Revision { number, spec, replaced_at: Some(now), outcome: None });
         let excess = service.history.len().saturating_sub(MAX_REVISIONS);
         service.history.drain(..excess);
     }
@@ -43,6 +44,14 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
 pub fn roll_back_spec(service: &mut Service, mut spec: ServiceSpec, now: Timestamp) {
     spec.keep_autoscaled_replicas(service);
     replace_spec(service, spec, now);
+}
+
+/// Records the outcome of the spec of `before`, if a change of `service` has made it a revision.
+pub fn record_outcome(service: &mut Service, before: &Service, outcome: DeployOutcome) {
+    let number = current_number(before);
+    if let Some(revision) = service.history.last_mut().filter(|last| last.number == number) {
+        revision.outcome = Some(outcome);
+    }
 }
 
 /// Returns the revision number of the current spec.

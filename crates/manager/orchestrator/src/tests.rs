@@ -26,6 +26,7 @@ mod orphans;
 mod panics;
 mod placement;
 mod property;
+mod readiness;
 mod rebalance;
 mod replicated;
 mod restarts;

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use swarm_api::{Protocol, one_off, sanitize};
+use swarm_api::time::to_std_or;
+use swarm_api::{Protocol, defaults, duration, one_off, sanitize};
 use swarm_engine::{ContainerState, HealthState};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{ContainerController, fatal, to_exit};
 use crate::networks::connections::ExpectedPorts;
@@ -18,6 +19,10 @@ use crate::tasks::lease;
 /// Time to wait for the engine to notice that a container has exited, in case a hook failed only
 /// because of that exit.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
+/// Bounds of the interval between checks of the required ports, which grows with the time waited.
+const MIN_PORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_PORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PORT_POLL_DIVISOR: u32 = 8;
 
 /// Time for the client of a one-off task to attach, after which the command is not run.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,7 +78,8 @@ impl ContainerController {
         }
     }
 
-    /// Waits until the container is healthy or, without a health check, listens on its ports.
+    /// Waits until the container is healthy or, without a health check, listens on its ports. In
+    /// both cases, it must listen on the task's required ports.
     pub(super) async fn wait_until_ready(
         &self,
         container: &ContainerState,
@@ -88,7 +94,13 @@ impl ContainerController {
             exit = engine.wait(&container.id) => {
                 // A short job can finish before it is ever ready, which is a successful start.
                 let exit = exit?;
-                if exit.code == 0 { Ok(()) } else { Err(fatal(to_exit(&exit))) }
+                match self.task.required_ports.first() {
+                    _ if exit.code != 0 => Err(fatal(to_exit(&exit))),
+                    Some(port) => Err(fatal(format!(
+                        "the process exited with code 0 instead of serving port {port}"
+                    ))),
+                    None => Ok(()),
+                }
             }
             result = self.wait_for_health_or_ports(health) => result,
         }
@@ -102,8 +114,10 @@ impl ContainerController {
         let state = match health.wait_for(|state| *state != HealthState::Starting).await {
             Ok(state) => *state,
             // The container has exited, which the task's next step reports.
-            Err(_) => return Ok(()),
+            Err(_) if self.task.required_ports.is_empty() => return Ok(()),
+            Err(_) => return self.wait_for_required_ports(Instant::now()).await,
         };
+        let started_at = Instant::now();
 
         match state {
             HealthState::Unhealthy => return Err(fatal(self.unhealthy_message())),
@@ -113,7 +127,39 @@ impl ContainerController {
             }
             HealthState::Healthy | HealthState::Starting => {}
         }
-        Ok(())
+        self.wait_for_required_ports(started_at).await
+    }
+
+    /// Waits until the task listens on the ports that its predecessor serves, and records its
+    /// sockets. A health check is no evidence of that, because it usually connects to localhost.
+    async fn wait_for_required_ports(&self, started_at: Instant) -> Result<(), StepError> {
+        let limit = to_std_or(self.task.ready_timeout.as_ref(), defaults::READY_TIMEOUT);
+        loop {
+            let sockets = self.observe_sockets().await;
+            let is_closed = |port: &&u32| sockets.as_ref().is_none_or(|s| !s.accepts(**port));
+            let Some(port) = self.task.required_ports.iter().find(is_closed) else { return Ok(()) };
+
+            // On the host's network, the sockets of the task cannot be identified.
+            if !self.has_sandbox() {
+                return Ok(());
+            }
+
+            let actual = match &sockets {
+                Some(sockets) => format!("it listens on {}", sockets.describe()),
+                None => "its sockets cannot be listed".to_owned(),
+            };
+            let waited = started_at.elapsed();
+            if waited >= limit {
+                let limit = duration::format(limit);
+                return Err(fatal(format!(
+                    "port {port} accepted no connections within {limit}: {actual}"
+                )));
+            }
+
+            self.progress.send_replace(format!("waiting for port {port}: {actual}"));
+            let interval = waited / PORT_POLL_DIVISOR;
+            sleep(interval.clamp(MIN_PORT_POLL_INTERVAL, MAX_PORT_POLL_INTERVAL)).await;
+        }
     }
 
     /// Returns the ports that the task should listen on: the published and routed ports or, if

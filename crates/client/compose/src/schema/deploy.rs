@@ -18,6 +18,7 @@ pub const DEPLOY_KEYS: &[Key] = &[
     supported("services.*.deploy.update_config.monitor"),
     supported("services.*.deploy.update_config.max_failure_ratio"),
     supported("services.*.deploy.update_config.order"),
+    supported_with_note("services.*.deploy.update_config.x-ready-timeout", "2m by default"),
     supported_with_note(
         "services.*.deploy.update_config.x-canary",
         "true or a map; see [canary releases](how-to/canary.md)",
@@ -49,6 +50,7 @@ pub const DEPLOY_KEYS: &[Key] = &[
     supported("services.*.deploy.rollback_config.monitor"),
     supported("services.*.deploy.rollback_config.max_failure_ratio"),
     supported("services.*.deploy.rollback_config.order"),
+    supported_with_note("services.*.deploy.rollback_config.x-ready-timeout", "2m by default"),
     supported("services.*.deploy.resources"),
     supported("services.*.deploy.resources.limits"),
     supported("services.*.deploy.resources.limits.cpus"),

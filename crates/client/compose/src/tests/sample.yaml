@@ -134,6 +134,8 @@ services:
           latency_floor: 5ms
           timeout: 1h
           on_timeout: rollback
+        x-ready-timeout: 5m
+      rollback_config: {x-ready-timeout: 5m}
   fresher: {image: "i:1.2", deploy: {x-auto-update: {semver: ^1, interval: 1h}}}
   routed:
     image: i

@@ -88,7 +88,8 @@ pub(crate) fn drain_slot(
     let is_delayed = start_at.is_some() && last_draining.state() < TaskState::Running;
     if is_delayed && can_move {
         shut_down(pass, &draining);
-        return replace_task(pass, service, last_draining, TaskState::Ready, start_at);
+        replace_task(pass, service, last_draining, TaskState::Ready, start_at);
+        return;
     }
 
     let should_move = can_move && should_restart(last_draining, tasks);
@@ -134,7 +135,9 @@ fn create_replacement(
         pass.creation_order(task) > pass.creation_order(last) && self_terminated(task)
     });
     match failed_replacement {
-        Some(failed) => retry_replacement(pass, service, failed, desired, wakeup),
+        Some(failed) => {
+            retry_replacement(pass, service, failed, desired, wakeup);
+        }
         None => {
             let start_after = None;
             replace_task(pass, service, last, desired, start_after);

@@ -95,6 +95,8 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         volumes,
         depends_on,
         route_ports,
+        required_ports,
+        ready_timeout,
         wakeable,
         canary,
     } = new;
@@ -119,6 +121,8 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *volumes == old.volumes
         && *depends_on == old.depends_on
         && *route_ports == old.route_ports
+        && *required_ports == old.required_ports
+        && *ready_timeout == old.ready_timeout
         && *wakeable == old.wakeable
         && *canary == old.canary
         && *networks == old.networks

@@ -16,6 +16,7 @@
 
 pub(super) mod canary;
 mod outcome;
+mod readiness;
 mod routes;
 mod slot;
 mod status;
@@ -236,8 +237,8 @@ impl<'s> RollingUpdate<'s> {
         let mut last_serving = None;
 
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old_tasks.is_empty()) {
-            let is_replaced =
-                slot.up_to_date_tasks.iter().any(|task| task.state() == TaskState::Running);
+            let is_replaced = slot.has_completed()
+                || slot.up_to_date_tasks.iter().any(|task| task.state() == TaskState::Running);
             if !is_replaced {
                 if stop_first_capacity == 0 || !self.must_stop_first(pass, slot, *phase) {
                     continue;
@@ -320,11 +321,12 @@ impl<'s> RollingUpdate<'s> {
     /// Creates the slot's new task. The old task keeps running until the new one is prepared, so a
     /// missing image or command causes no downtime.
     fn start_slot_update(&self, pass: &mut Pass<'_>, slot: &SlotUpdate, wakeup: &mut WakeupTime) {
-        match slot.attempts.iter().rfind(|t| self_terminated(t)) {
+        let created = match slot.attempts.iter().rfind(|t| self_terminated(t)) {
             Some(failed) => retry_replacement(pass, self.service, failed, TaskState::Ready, wakeup),
-            None => {
-                create_task(pass, self.service, &slot.slot, TaskState::Ready);
-            }
+            None => create_task(pass, self.service, &slot.slot, TaskState::Ready),
+        };
+        if let Some(id) = created {
+            readiness::require_served_ports(pass, self.service, &id, &slot.old_tasks);
         }
     }
 }

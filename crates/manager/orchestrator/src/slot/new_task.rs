@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::id::IdBuf;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
 use swarm_api::{
     DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
@@ -80,21 +80,22 @@ pub(crate) fn create_task(
 }
 
 /// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running
-/// in the meantime.
+/// in the meantime. Returns the ID of the new task once it is created.
 pub(crate) fn retry_replacement(
     pass: &mut Pass<'_>,
     service: &Service,
     failed: &Task,
     desired: TaskState,
     wakeup: &mut WakeupTime,
-) {
+) -> Option<IdBuf<Task>> {
     let retry_at = status_time(failed) + restart_delay(pass, failed);
     if retry_at > pass.now {
         wakeup.request_at(retry_at);
-    } else {
-        let start_after = None;
-        replace_task(pass, service, failed, desired, start_after);
+        return None;
     }
+
+    let start_after = None;
+    replace_task(pass, service, failed, desired, start_after)
 }
 
 /// Resolves the user namespace mode for a new task. Later changes to the cluster default affect
@@ -121,10 +122,10 @@ pub(crate) fn replace_task(
     old: &Task,
     desired: TaskState,
     start_after: Option<UnixTime>,
-) {
+) -> Option<IdBuf<Task>> {
     let up_to_date = matches_spec(pass, service, old);
     let counts = RestartCounts::for_replacement(pass, old);
-    let Some(id) = create_task(pass, service, &Slot::for_task(old), desired) else { return };
+    let id = create_task(pass, service, &Slot::for_task(old), desired)?;
 
     pass.edit_task(&id, |task| {
         task.start_after = start_after.map(Into::into);
@@ -132,7 +133,8 @@ pub(crate) fn replace_task(
         task.consecutive_failures = counts.consecutive_failures;
     });
     if up_to_date {
-        return;
+        inherit_required_ports(pass, service, old, &id);
+        return Some(id);
     }
 
     // Everything that is derived from the spec must follow the old one. For example, its image may
@@ -148,5 +150,21 @@ pub(crate) fn replace_task(
         task.mount_image_access.clone_from(&old.mount_image_access);
         task.set_userns(userns);
         task.set_docker_socket(docker_socket);
+    });
+    Some(id)
+}
+
+/// Passes on the required ports of a task that has never run. Otherwise, a release that does not
+/// listen would receive connections after its first restart.
+fn inherit_required_ports(pass: &mut Pass<'_>, service: &Service, old: &Task, id: &Id<Task>) {
+    if old.required_ports.is_empty() || old.running_since.is_some() {
+        return;
+    }
+
+    let served = service.served_ports();
+    let ports = old.required_ports.iter().copied().filter(|port| served.contains(port));
+    pass.edit_task(id, |task| {
+        task.required_ports = ports.collect();
+        task.ready_timeout = old.ready_timeout;
     });
 }

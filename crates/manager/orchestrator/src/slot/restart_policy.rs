@@ -29,6 +29,11 @@ fn restart_policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
+/// Returns whether the task has exited successfully under a policy that expects it to.
+pub(crate) fn is_finished(task: &Task) -> bool {
+    task.state() == TaskState::Complete && restart_policy(task).condition() != RestartCondition::Any
+}
+
 /// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of
 /// its slot.
 pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {

@@ -88,6 +88,9 @@ pub struct UpdatePolicyFlags {
     /// Time to watch each updated task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_monitor: Option<Duration>,
+    /// Time for an updated task to listen on the ports that the old one serves (default: 2m)
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    update_ready_timeout: Option<Duration>,
     /// Action on update failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
     update_failure_action: Option<UpdateFailureAction>,
@@ -107,6 +110,7 @@ impl UpdatePolicyFlags {
             parallelism: self.update_parallelism,
             delay: self.update_delay,
             monitor: self.update_monitor,
+            ready_timeout: self.update_ready_timeout,
             failure_action: self.update_failure_action.map(|action| match action {
                 UpdateFailureAction::Pause => FailureAction::FailurePause,
                 UpdateFailureAction::Continue => FailureAction::FailureContinue,
@@ -131,6 +135,9 @@ pub struct RollbackPolicyFlags {
     /// Time to watch each rolled-back task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_monitor: Option<Duration>,
+    /// Time for a rolled-back task to listen on the ports that the old one serves (default: 2m)
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    rollback_ready_timeout: Option<Duration>,
     /// Action on rollback failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
     rollback_failure_action: Option<RollbackFailureAction>,
@@ -149,6 +156,7 @@ impl RollbackPolicyFlags {
             parallelism: self.rollback_parallelism,
             delay: self.rollback_delay,
             monitor: self.rollback_monitor,
+            ready_timeout: self.rollback_ready_timeout,
             failure_action: self.rollback_failure_action.map(|action| match action {
                 RollbackFailureAction::Pause => FailureAction::FailurePause,
                 RollbackFailureAction::Continue => FailureAction::FailureContinue,
@@ -166,6 +174,7 @@ struct UpdateConfigPatch {
     parallelism: Option<u64>,
     delay: Option<Duration>,
     monitor: Option<Duration>,
+    ready_timeout: Option<Duration>,
     failure_action: Option<FailureAction>,
     max_failure_ratio: Option<f32>,
     order: Option<OrderFlag>,
@@ -186,6 +195,9 @@ impl UpdateConfigPatch {
         }
         if let Some(monitor) = self.monitor {
             config.monitor = Some(swarm_api::time::to_proto(monitor));
+        }
+        if let Some(timeout) = self.ready_timeout {
+            config.ready_timeout = Some(swarm_api::time::to_proto(timeout));
         }
         if let Some(action) = self.failure_action {
             config.failure_action = action.into();

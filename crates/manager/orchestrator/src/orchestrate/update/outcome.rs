@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::to_std_or;
-use swarm_api::{FailureAction, Service, Task, TaskState, UpdateState, defaults};
+use swarm_api::{DeployResult, FailureAction, DeployOutcome, Service, Task, TaskState, UpdateState, defaults};
 
 use super::slot::SlotUpdate;
 use super::status::{set_status, stop_first_suffix};
@@ -13,6 +13,7 @@ use crate::orchestrate::{dependents, reference};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 use crate::revision;
+use crate::slot::restart_policy::is_finished;
 use crate::slot::{self_terminated, status_time};
 
 impl RollingUpdate<'_> {
@@ -75,7 +76,7 @@ impl RollingUpdate<'_> {
     /// Returns whether the task terminated unexpectedly, before running or within the monitor
     /// period.
     fn is_failure(&self, task: &Task) -> bool {
-        if !self_terminated(task) {
+        if !self_terminated(task) || is_finished(task) {
             return false;
         }
         if task.state() == TaskState::Rejected {
@@ -122,6 +123,7 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
 
     let failed = service.clone();
     revision::roll_back_spec(&mut service, previous, pass.now.into());
+    revision::record_outcome(&mut service, &failed, rolled_back(pass, &failed, reason));
     if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
         let message = format!("update paused {reason}; cannot roll back: {conflict}");
         return set_status(pass, failed, UpdateState::UpdatePaused, &message);
@@ -140,4 +142,21 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
         UpdateState::RollbackStarted,
         &format!("update rolled back {reason}"),
     );
+}
+
+/// Returns the outcome of the service's current spec, which is being rolled back for `reason`.
+fn rolled_back(pass: &Pass<'_>, service: &Service, reason: &str) -> DeployOutcome {
+    let tasks = pass.tasks_of_service(service.id()).filter(|task| service.is_current_task(task));
+    let failed = tasks.filter(|task| self_terminated(task)).max_by_key(|task| status_time(task));
+
+    DeployOutcome {
+        result: DeployResult::RolledBack.into(),
+        reason: match failed {
+            Some(task) if service.canary.is_none() => task.describe_failure(),
+            _ => reason.to_owned(),
+        },
+        finished_at: Some(pass.now.into()),
+        service_id: service.id.clone(),
+        task_id: failed.map(|task| task.id.clone()).unwrap_or_default(),
+    }
 }

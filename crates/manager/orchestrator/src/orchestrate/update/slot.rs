@@ -3,7 +3,7 @@
 use swarm_api::{Node, Service, Task, TaskState};
 
 use crate::pass::Pass;
-use crate::slot::restart_policy::should_restart;
+use crate::slot::restart_policy::{is_finished, should_restart};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{Slot, self_terminated, tasks_by_slot};
 
@@ -25,7 +25,13 @@ impl SlotUpdate {
     /// Returns whether the new task failed and will not be retried. The old task keeps running.
     pub fn is_abandoned(&self) -> bool {
         let Some(last) = self.attempts.last() else { return false };
-        !self.old_tasks.is_empty() && self_terminated(last) && !should_restart(last, &self.attempts)
+        let has_failed = self_terminated(last) && !is_finished(last);
+        !self.old_tasks.is_empty() && has_failed && !should_restart(last, &self.attempts)
+    }
+
+    /// Returns whether the new task was meant to run once, and has succeeded.
+    pub fn has_completed(&self) -> bool {
+        self.attempts.last().is_some_and(is_finished)
     }
 
     /// Returns whether a new task has been allowed to start while the old one is still active. A
@@ -95,6 +101,7 @@ fn slot_update(
 
     // A slot without an active task is judged by its last one, which may have failed permanently.
     update.needs_update = update.up_to_date_tasks.is_empty()
+        && !update.has_completed()
         && (!update.old_tasks.is_empty() || !matches_spec(pass, service, last));
     Some(update)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::id::IdBuf;
 use swarm_api::{Service, Task, TaskState};
 
+use crate::orchestrate::update::readiness::require_served_ports;
 use crate::pass::Pass;
 use crate::slot::new_task::create_task;
 use crate::slot::serving::{SlotAvailability, task_availability};
@@ -116,6 +117,11 @@ pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
     let missing = target.saturating_sub(occupied.len()).min(pass.remaining_capacity().max(1));
     for number in numbers.filter(|number| !occupied.contains_key(number)).take(missing) {
         let slot = Slot { number, canary: true, ..Slot::default() };
-        create_task(pass, service, &slot, target_state(service));
+        let Some(id) = create_task(pass, service, &slot, target_state(service)) else { continue };
+
+        // A promotion lets this task replace the regular one without a further check.
+        let replaced = regular_tasks(pass, service).filter(|task| task.slot == number);
+        let replaced: Vec<Task> = replaced.cloned().collect();
+        require_served_ports(pass, service, &id, &replaced);
     }
 }

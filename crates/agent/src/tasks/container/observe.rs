@@ -1,0 +1,172 @@
+//! Observes the application in a running task: its sockets, OOM kills of its child processes, CPU
+//! throttling and full mounts. The managers derive problems from the result.
+//!
+//! Every change is a write to the replicated store, so the observations are conditions that change
+//! rarely, and not measurements. A task without ports, limits and mounts is never sampled.
+
+use std::time::Duration;
+
+use swarm_api::{ListeningSockets, Task, TaskObservations};
+use swarm_engine::cgroup::usage::Throttling;
+use swarm_engine::{Phase, Pressure, PressureSources};
+use tokio::time::{Instant, sleep};
+
+use super::ContainerController;
+
+/// Bounds of the interval between samples. It grows with the age of the task, because most changes
+/// happen while the application starts.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(15);
+const INTERVAL_DIVISOR: u32 = 8;
+/// Time without a further OOM kill after which the earlier ones are no longer reported.
+const OOM_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// Minimum time over which throttling is measured. Healthy applications have shorter bursts.
+const THROTTLING_WINDOW: Duration = Duration::from_secs(20);
+/// Length of a scheduling period under a CPU limit.
+const CPU_PERIOD: Duration = Duration::from_millis(100);
+/// Percentage of a window that must consist of throttled periods.
+const THROTTLED_PERCENT: u32 = 75;
+
+/// Turns the samples of one task into observations. Performs no I/O.
+#[derive(Debug, Default)]
+pub(super) struct Observer {
+    current: TaskObservations,
+    first_sample_at: Option<Instant>,
+    /// The kernel's count of OOM kills, and the time at which it last grew.
+    last_oom_kill: Option<(u64, Instant)>,
+    /// The counters at the start of the current throttling window.
+    window: Option<(Throttling, Instant)>,
+}
+
+impl Observer {
+    /// Continues from the observations that a previous daemon has reported for `task`.
+    pub(super) fn resume(task: &Task) -> Self {
+        Self { current: task.observations().cloned().unwrap_or_default(), ..Self::default() }
+    }
+
+    fn next_interval(&mut self, now: Instant) -> Duration {
+        let age = now - *self.first_sample_at.get_or_insert(now);
+        (age / INTERVAL_DIVISOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
+    fn record(&mut self, pressure: &Pressure, now: Instant) {
+        if pressure.oom_kills > self.last_oom_kill.map_or(0, |(count, _)| count) {
+            self.last_oom_kill = Some((pressure.oom_kills, now));
+        }
+        let recent = self.last_oom_kill.filter(|(_, time)| now - *time < OOM_RETENTION);
+        self.current.oom_kills = recent.map_or(0, |(count, _)| count);
+
+        let (start, started_at) = *self.window.get_or_insert((pressure.throttling, now));
+        let elapsed = now - started_at;
+        if elapsed >= THROTTLING_WINDOW {
+            let periods =
+                pressure.throttling.throttled_periods.saturating_sub(start.throttled_periods);
+            let throttled = CPU_PERIOD.saturating_mul(periods.try_into().unwrap_or(u32::MAX));
+            self.current.cpu_throttled = throttled >= elapsed / 100 * THROTTLED_PERCENT;
+            self.window = Some((pressure.throttling, now));
+        }
+
+        let paths = pressure.full_mounts.iter();
+        self.current.full_mounts = paths.map(|path| path.display().to_string()).collect();
+    }
+}
+
+impl ContainerController {
+    /// Returns the latest observations, or `None` if there is nothing to report.
+    pub(super) fn current_observations(&self) -> Option<TaskObservations> {
+        let mut observations = self.observer.lock().current.clone();
+        if let Some(Phase::Exited(exit)) = self.find_container().map(|container| container.phase) {
+            observations.oom_kills = exit.oom_kills;
+        }
+
+        observations.truncate();
+        (observations != TaskObservations::default()).then_some(observations)
+    }
+
+    /// Samples the running container until its observations differ from `reported`.
+    pub(super) async fn sample_until_changed(&self, reported: Option<TaskObservations>) {
+        let resources = self.task.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+        let limits = resources.and_then(|resources| resources.limits.as_ref());
+        let sources = PressureSources {
+            memory: limits.is_some_and(|limits| limits.memory_bytes > 0),
+            cpu: limits.is_some_and(|limits| limits.nano_cpus > 0),
+        };
+        let has_mounts = self.task.container().is_some_and(|spec| !spec.mounts.is_empty());
+        let has_limits = sources != PressureSources::default() || has_mounts;
+        if !has_limits && !self.serves_ports() {
+            return std::future::pending().await;
+        }
+
+        loop {
+            let interval = self.observer.lock().next_interval(Instant::now());
+            sleep(interval).await;
+
+            self.observe_sockets().await;
+            if has_limits {
+                self.observe_pressure(sources).await;
+            }
+            if self.current_observations() != reported {
+                return;
+            }
+        }
+    }
+
+    /// Records and returns the listening sockets, if the task has published or routed ports.
+    pub(super) async fn observe_sockets(&self) -> Option<ListeningSockets> {
+        if !self.serves_ports() {
+            return None;
+        }
+
+        let sockets = self.connections().listening_sockets().await?;
+        self.observer.lock().current.listening = Some(sockets.clone());
+        Some(sockets)
+    }
+
+    async fn observe_pressure(&self, sources: PressureSources) {
+        let Some(container) = self.find_container() else { return };
+        match self.node.engine.pressure(&container, sources).await {
+            Ok(pressure) => self.observer.lock().record(&pressure, Instant::now()),
+            Err(error) => tracing::debug!(task = %self.task.id, %error, "failed to sample limits"),
+        }
+    }
+
+    fn serves_ports(&self) -> bool {
+        let has_ports = !self.endpoint_ports().is_empty()
+            || !self.task.route_ports.is_empty()
+            || !self.task.required_ports.is_empty();
+        has_ports && self.has_sandbox()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pressure(oom_kills: u64, throttled_periods: u64) -> Pressure {
+        let throttling = Throttling { throttled_periods, ..Throttling::default() };
+        Pressure { oom_kills, throttling, ..Pressure::default() }
+    }
+
+    #[test]
+    fn reports_sustained_throttling_but_not_a_burst() {
+        let start = Instant::now();
+        let mut observer = Observer::default();
+        for (seconds, periods, expected) in
+            [(0, 0, false), (10, 100, false), (20, 100, false), (40, 290, true), (60, 300, false)]
+        {
+            observer.record(&pressure(0, periods), start + Duration::from_secs(seconds));
+            assert_eq!(observer.current.cpu_throttled, expected, "after {seconds}s");
+        }
+    }
+
+    #[test]
+    fn oom_kills_expire_unless_they_continue() {
+        let start = Instant::now();
+        let mut observer = Observer::default();
+        for (minutes, kills, expected) in [(0, 1, 1), (10, 2, 2), (20, 2, 2), (30, 2, 0), (31, 3, 3)]
+        {
+            observer.record(&pressure(kills, 0), start + Duration::from_secs(minutes * 60));
+            assert_eq!(observer.current.oom_kills, expected, "after {minutes}m");
+        }
+    }
+}
