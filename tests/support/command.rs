@@ -66,7 +66,7 @@ impl Outcome {
         self.stdout.trim_end().to_owned()
     }
 
-    /// Returns the error message. Panics unless the command failed with exactly one line on
+    /// Returns the error message. Panics unless the command failed with exactly one error on
     /// standard error.
     pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");

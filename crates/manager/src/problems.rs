@@ -18,6 +18,8 @@ pub fn core_checks() -> Checks<View> {
     checks.add(swarm_control::service::problems::RunningTasks);
     checks.add(swarm_control::service::problems::JobRuns);
     checks.add(swarm_control::service::problems::Deployments);
+    checks.add(swarm_control::service::symptoms::Applications);
+    checks.add(swarm_control::stack::problems::FailedRevisions);
     checks.add(swarm_control::stack::problems::Rollbacks);
     checks.add(swarm_control::stack::problems::Quotas);
     checks.add(swarm_control::volume::problems::VolumePlacement);
@@ -36,11 +38,16 @@ pub(crate) struct ProblemList {
 impl ProblemList {
     /// Returns the problems without their consequences, or `None` if this manager does not lead.
     pub async fn current(&self, depth: Depth) -> Option<Vec<Problem>> {
+        self.with_consequences(depth).await.map(root_causes)
+    }
+
+    /// Like [`Self::current`], but includes the problems that others explain.
+    pub async fn with_consequences(&self, depth: Depth) -> Option<Vec<Problem>> {
         let dispatcher = self.leader_state.borrow().services()?.dispatcher.clone();
         let view = self.store.view();
 
         let mut report = self.checks.run(&view, self.clock.now(), depth).await;
         report.merge(dispatcher.node_problems(&view));
-        Some(root_causes(report.problems))
+        Some(report.problems)
     }
 }

@@ -5,6 +5,7 @@ use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{EventType, FollowStatus, Stack, SyncState};
 use swarm_control::stack::drift::has_drifted;
+use swarm_control::stack::problems::REVISION_FAILED;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::REDACTED;
@@ -75,10 +76,13 @@ fn check_errors(stack: &Stack, status: &FollowStatus, report: &mut Report) {
     if let Some(failure) = &status.failure {
         let kind = if state == SyncState::Failed { COMMIT_FAILED } else { EARLIER_SYNC_FAILED };
         let cause = format!("commit {} failed: {}", short_commit(&failure.commit), failure.message);
-        report
+        let entry = report
             .add(&kind, Object::of(stack), cause, format!("push a corrected commit; {retry}"))
             .occurrence(&failure.commit)
             .redacted(&redacted);
+        if failure.commit == status.applied_commit {
+            entry.caused_by(&REVISION_FAILED, &stack.id);
+        }
     }
 
     if let Some(outage) = &status.outage {

@@ -35,6 +35,7 @@ pub mod node;
 pub mod node_proxy;
 pub mod node_volumes;
 pub mod operator;
+pub mod problem_scope;
 mod rebalance;
 pub mod redact;
 pub mod reverse;

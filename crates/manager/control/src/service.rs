@@ -13,7 +13,7 @@ use swarm_rpc::prelude::*;
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::update::enforce_private_userns;
 use crate::operator::{dns_scope, restricted_client};
-use crate::status::task_counts;
+use crate::status::{outcome, task_counts};
 use crate::{filter, redact};
 
 pub(crate) mod addresses;
@@ -27,6 +27,8 @@ pub mod image_access;
 pub mod one_off;
 pub mod ports;
 pub mod problems;
+pub mod symptoms;
+mod remedy;
 mod resolve;
 mod rpc;
 mod validate;
@@ -265,7 +267,8 @@ pub async fn get(
     let view = context.view().await?;
     let service = view.resolve::<Service>(&request.service)?;
     let counts = Some(task_counts(&view, service));
-    Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts })
+    let outcome = Some(outcome::of_service(&view, service, context.clock.now()));
+    Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts, outcome })
 }
 
 /// Updates or rolls back one service; see [`batch_update`].
@@ -356,6 +359,12 @@ impl ServiceUpdate {
 
         let before = tx.view().get::<Service>(&id);
         dns_scope::update_scope(context.client.as_ref(), before, &mut changed);
+        if let Some(before) = before
+            && revision::current_number(before) != revision::current_number(&changed)
+        {
+            let outcome = outcome::of_service(tx.view(), before, now).replaced(now);
+            revision::record_outcome(&mut changed, before, outcome);
+        }
 
         check_service(context, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
@@ -447,6 +456,11 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
         service.auto_update_status = None;
     }
 
+    // The spec of a paused update has failed, so a rollback must return to the one before it.
+    let has_failed = service.update_state() == UpdateState::UpdatePaused && !has_canary;
+    let last_working = service.previous_spec.take_if(|_| has_failed);
+    let last_working_version = service.previous_spec_version;
+
     // A new spec version makes the orchestrator replace the tasks. Other changes, such as scaling,
     // keep the version.
     service.previous_spec_version = service.spec_version;
@@ -454,6 +468,10 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
         service.spec_version = service.version();
     }
     revision::replace_spec(&mut service, spec.clone(), now.into());
+    if last_working.is_some() {
+        service.previous_spec = last_working;
+        service.previous_spec_version = last_working_version;
+    }
     service.update_status = None;
     if let Some(before) = &old_service {
         canary::update_state(before, &mut service);

@@ -17,6 +17,7 @@ mod gc;
 pub(crate) mod history;
 mod manifest;
 mod network;
+pub mod outcome;
 pub mod problems;
 mod query;
 mod remove;

@@ -5,6 +5,8 @@
 //! is never replicated.
 
 mod cache;
+pub(crate) mod crash_loop;
+pub(crate) mod outcome;
 mod rollout;
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use swarm_access::managers::Managers;
 use swarm_api::Node;
 use swarm_api::id::IdBuf;
 use swarm_control::service::one_off::OneOffExpiry;
+use swarm_control::stack::outcome::OutcomeRecorder;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controllers, Statuses, Supervisor};
 use swarm_dispatcher::DispatchError;
@@ -378,6 +379,7 @@ impl TermRunner {
         controllers.add(IdleScaler::new(store.clone(), clock.clone(), dispatcher.traffic()));
         controllers.add(OneOffExpiry { store: store.clone(), clock: clock.clone() });
         controllers.add(Balancer { store: store.clone(), clock: clock.clone() });
+        controllers.add(OutcomeRecorder { store: store.clone(), clock: clock.clone() });
         controllers
     }
 

@@ -4,8 +4,9 @@ use swarm_access::authorize::calling_client;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_api::ClientRole;
-use swarm_problem::Depth;
-use swarm_problem::list::{abbreviate, withhold_admin_details};
+use swarm_control::problem_scope::ProblemScope;
+use swarm_problem::list::{abbreviate, root_causes, withhold_admin_details};
+use swarm_problem::{CHECK_FAILED, Depth};
 use swarm_rpc::{ListProblemsRequest, ListProblemsResponse, problems_server};
 use tonic::{Request, Response, Status};
 
@@ -30,7 +31,20 @@ impl problems_server::Problems for ProblemService {
         let client = calling_client(&self.list.store.view(), &request)?;
 
         let depth = if request.get_ref().probe { Depth::ChecksAndProbes } else { Depth::Checks };
-        let mut all = self.list.current(depth).await.ok_or_else(ApiError::no_leader)?;
+        let mut all = self.list.with_consequences(depth).await.ok_or_else(ApiError::no_leader)?;
+
+        // Select first, so that a cause outside the scope does not hide a problem within it.
+        let mut services = Vec::new();
+        let reference = &request.get_ref().reference;
+        if !reference.is_empty() {
+            let view = self.list.store.view();
+            let scope = ProblemScope::resolve(&view, reference)?;
+            // A check that has failed may have missed a problem of the scope.
+            all.retain(|problem| scope.contains(problem) || problem.code == CHECK_FAILED.code);
+            services = scope.service_names();
+        }
+
+        let mut all = root_causes(all);
         if client.is_some_and(|client| client.role() != ClientRole::Admin) {
             withhold_admin_details(&mut all);
         }
@@ -41,6 +55,6 @@ impl problems_server::Problems for ProblemService {
         let omitted_node_problems = of_nodes.len().saturating_sub(MAX_NODE_PROBLEMS) as u64;
         let mut problems = abbreviate(of_cluster, MAX_PER_CODE);
         problems.extend(of_nodes.into_iter().take(MAX_NODE_PROBLEMS));
-        Ok(Response::new(ListProblemsResponse { problems, omitted_node_problems }))
+        Ok(Response::new(ListProblemsResponse { problems, omitted_node_problems, services }))
     }
 }

@@ -1,20 +1,41 @@
 //! Problems of services, their deployments and their job runs.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::rollout_status::State;
+use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, RunState, Service, Task, UpdateState};
+use swarm_api::{DeployResult, EventType, DeployOutcome, RunState, Service, Stack, Task, TaskState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::REDACTED;
 
-use crate::status::{service_status, task_counts};
+use super::remedy;
+use crate::stack::problems::REVISION_FAILED;
+use crate::status::{crash_loop, outcome, service_status, task_counts};
 
-/// Number of consecutive failures in one slot after which a deployment counts as failed.
-pub const CRASH_LOOP_FAILURES: u32 = 3;
+pub use crate::status::crash_loop::CRASH_LOOP_FAILURES;
 
+/// Time for which an automatic rollback remains in the list.
+const ROLLBACK_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+pub const CRASH_LOOP: Kind = Kind::new(
+    "crash-loop",
+    Severity::Error,
+    "The tasks of a service or job have exited three times in a row.",
+);
+pub const UPDATE_PAUSED: Kind = Kind::new(
+    "update-paused",
+    Severity::Error,
+    "The update or rollback of a service is paused, because a new task has failed.",
+);
+const UPDATE_ROLLED_BACK: Kind = Kind::new(
+    "update-rolled-back",
+    Severity::Note,
+    "The last update of a service has failed and was rolled back, within the last day.",
+);
 pub const SERVICE_DEGRADED: Kind = Kind::new(
     "service-degraded",
     Severity::Error,
@@ -26,21 +47,19 @@ const HOST_USER_NAMESPACE: Kind = Kind::new(
     "A service has fallen back to the user namespace of the host.",
 );
 
-/// Reports services that lack running tasks or a private user namespace.
+/// Reports services whose tasks fail or are missing, or lack a private user namespace.
 pub struct RunningTasks;
 
 impl Check<View> for RunningTasks {
     fn kinds(&self) -> &'static [Kind] {
-        &[SERVICE_DEGRADED, HOST_USER_NAMESPACE]
+        &[CRASH_LOOP, UPDATE_PAUSED, UPDATE_ROLLED_BACK, SERVICE_DEGRADED, HOST_USER_NAMESPACE]
     }
 
-    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
-            let counts = task_counts(view, service);
-            if !service.is_job() && counts.running < counts.desired {
-                let cause = format!("{} of {} tasks running", counts.running, counts.desired);
-                report.add(&SERVICE_DEGRADED, Object::of(service), cause, remedy(service));
-            }
+            check_crash_loop(view, service, now, report);
+            check_update(view, service, now, report);
+            check_task_count(view, service, report);
 
             let tasks = view.tasks_by_service(service.id()).filter(|task| task.should_run());
             let reasons: BTreeSet<_> = tasks.filter_map(|task| task.userns_fallback()).collect();
@@ -52,7 +71,127 @@ impl Check<View> for RunningTasks {
     }
 }
 
-const JOB_FAILED: Kind = Kind::new("job-failed", Severity::Error, "The last run of a job failed.")
+fn check_crash_loop(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    let Some(crash_loop) = crash_loop::find(view, service, now) else { return };
+
+    let cause = crash_loop.describe() + &blocked_dependents(view, service);
+    let remedy = remedy::for_task(view, service, crash_loop.last);
+    report
+        .add(&CRASH_LOOP, Object::of(service), cause, remedy)
+        .log_of(&crash_loop.last.id)
+        .redacted(format!("its tasks have exited {} times in a row", crash_loop.count));
+}
+
+fn check_update(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    // The ingress reports a paused canary release.
+    if service.is_update_paused() && service.canary.is_none() {
+        let outcome = outcome::of_service(view, service, now);
+        let remedy = remedy_for(view, service, &outcome.task_id);
+        report
+            .add(&UPDATE_PAUSED, Object::of(service), &outcome.reason, remedy)
+            .log_of(&outcome.task_id)
+            .redacted(format!("update paused: {REDACTED}"))
+            .caused_by(&CRASH_LOOP, &service.id);
+    }
+
+    // Only an automatic rollback leaves no previous spec.
+    if service.previous_spec.is_none()
+        && let Some(DeployOutcome { reason, finished_at, task_id, .. }) = outcome::of_rolled_back(service)
+        && finished_at.is_some_and(|time| now < UnixTime::from(time) + ROLLBACK_RETENTION)
+    {
+        let cause = format!("its last update was rolled back: {reason}");
+        let remedy = remedy_for(view, service, &task_id);
+        let stack_id = view.by_name::<Stack>(stack_of(service)).map_or("", |stack| &stack.id);
+        report
+            .add(&UPDATE_ROLLED_BACK, Object::of(service), cause, remedy)
+            .since(finished_at)
+            .log_of(&task_id)
+            .redacted("its last update was rolled back")
+            .caused_by(&REVISION_FAILED, stack_id);
+    }
+}
+
+fn check_task_count(view: &View, service: &Service, report: &mut Report) {
+    let counts = task_counts(view, service);
+    if service.is_job() || counts.running >= counts.desired {
+        return;
+    }
+
+    // A service without ports may be meant to run once.
+    let status = service_status(view, service);
+    let is_done = status.rollout.is_some_and(|rollout| rollout.done >= rollout.total);
+    let exited = outcome::last_failed(view, service).filter(|task| is_slot_down(view, task));
+    let has_completed = exited.is_some_and(|task| task.state() == TaskState::Complete);
+    if is_done && has_completed && service.served_ports().is_empty() {
+        return;
+    }
+
+    let summary = format!("{} of {} tasks running", counts.running, counts.desired);
+    let cause = match (status.errors.first(), exited) {
+        (Some(error), _) => format!("{summary}: {}", error.message),
+        (None, Some(task)) => format!("{summary}: {}", task.describe_failure()),
+        (None, None) => summary.clone(),
+    };
+    let remedy = match exited {
+        Some(task) => remedy::for_task(view, service, task),
+        None => format!("run 'swarmctl explain {}' to see why on each node", service.name()),
+    };
+
+    let mut entry = report
+        .add(&SERVICE_DEGRADED, Object::of(service), cause, remedy)
+        .log_of(exited.map_or("", |task| &task.id))
+        .redacted(summary)
+        .caused_by(&CRASH_LOOP, &service.id)
+        .caused_by(&UPDATE_PAUSED, &service.id);
+    for dependency in awaited_services(view, service) {
+        for kind in [CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED] {
+            entry = entry.caused_by(&kind, &dependency.id);
+        }
+    }
+}
+
+/// Returns whether no task has run in the slot of `exited` since then.
+fn is_slot_down(view: &View, exited: &Task) -> bool {
+    !view.tasks_by_service(exited.service_id()).any(|task| {
+        task.slot == exited.slot
+            && (task.slot != 0 || task.node_id == exited.node_id)
+            && task.created_index() > exited.created_index()
+            && task.running_since.is_some()
+    })
+}
+
+/// Returns the dependencies of a service that cannot start or be updated until they are met.
+pub fn awaited_services<'v>(view: &'v View, service: &Service) -> Vec<&'v Service> {
+    if service.dependencies_met_version == Some(service.spec_version) {
+        return Vec::new();
+    }
+
+    let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
+    dependencies.filter_map(|dependency| view.by_name::<Service>(&dependency.service)).collect()
+}
+
+/// Returns a suffix for a cause that names the services that wait for `service`, if there are any.
+fn blocked_dependents(view: &View, service: &Service) -> String {
+    let mut names = Vec::new();
+    for other in view.all::<Service>() {
+        if awaited_services(view, other).iter().any(|awaited| awaited.id == service.id) {
+            names.push(other.name());
+        }
+    }
+
+    names.sort_unstable();
+    if names.is_empty() { String::new() } else { format!("; this blocks {}", names.join(", ")) }
+}
+
+/// Returns the remedy for the failure of a task, which may have left the history.
+pub(crate) fn remedy_for(view: &View, service: &Service, task_id: &str) -> String {
+    match view.get::<Task>(Id::new(task_id)) {
+        Some(task) => remedy::for_task(view, service, task),
+        None => remedy(service),
+    }
+}
+
+pub const JOB_FAILED: Kind = Kind::new("job-failed", Severity::Error, "The last run of a job failed.")
     .notifies(EventType::JobFailed);
 const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
     "earlier-job-run-failed",
@@ -75,9 +214,15 @@ impl Check<View> for JobRuns {
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
                 let is_last = status.runs.last() == Some(run);
                 let kind = if is_last { JOB_FAILED } else { EARLIER_JOB_RUN_FAILED };
-                let cause = format!("run {} failed: {}", run.iteration, run.message);
+                let mut cause = format!("run {} failed: {}", run.iteration, run.message);
+                let mut task_id = "";
+                if is_last {
+                    cause += &blocked_dependents(view, service);
+                    task_id = outcome::last_failed(view, service).map_or("", |task| &task.id);
+                }
                 report
-                    .add(&kind, Object::of(service), cause, remedy(service))
+                    .add(&kind, Object::of(service), cause, remedy_for(view, service, task_id))
+                    .log_of(task_id)
                     .occurrence(run.iteration)
                     .redacted(format!("run {} failed: {REDACTED}", run.iteration));
             }
@@ -95,7 +240,7 @@ const SERVICE_ROLLED_BACK: Kind =
     Kind::new("service-rolled-back", Severity::Event, "A service was rolled back.")
         .notifies(EventType::Rollback);
 
-/// Reports failed updates and rollbacks of services other than jobs.
+/// Reports failed deployments and rollbacks.
 pub struct Deployments;
 
 impl Check<View> for Deployments {
@@ -103,19 +248,21 @@ impl Check<View> for Deployments {
         &[DEPLOY_FAILED, SERVICE_ROLLED_BACK]
     }
 
-    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
-        use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
-
-        for service in view.all::<Service>().filter(|service| service.job_status.is_none()) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
+        for service in view.all::<Service>() {
             if let Some(status) = &service.update_status
-                && matches!(status.state(), RollbackStarted | RollbackPaused | RollbackCompleted)
+                && let Some(failed) = outcome::of_rolled_back(service)
             {
+                let mut cause = status.reason.clone();
+                if service.previous_spec.is_none() && !cause.contains(&failed.reason) {
+                    cause = format!("{cause}: {}", failed.reason);
+                }
                 report
-                    .add(&SERVICE_ROLLED_BACK, Object::of(service), &status.reason, remedy(service))
+                    .add(&SERVICE_ROLLED_BACK, Object::of(service), cause, remedy(service))
                     .occurrence(status.started_index);
             }
 
-            if let Some(cause) = deploy_failure(view, service) {
+            if let Some(cause) = deploy_failure(view, service, now) {
                 report
                     .add(&DEPLOY_FAILED, Object::of(service), cause, remedy(service))
                     .occurrence(service.spec_version);
@@ -125,25 +272,16 @@ impl Check<View> for Deployments {
 }
 
 /// Returns the reason why the current spec of a service will not converge without intervention.
-fn deploy_failure(view: &View, service: &Service) -> Option<String> {
-    let tasks: Vec<&Task> =
-        view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task)).collect();
-    let last_failure =
-        tasks.iter().copied().filter(|task| task.has_failed()).max_by_key(|task| task.version());
-    if last_failure.is_none() && !service.is_update_paused() {
+fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<String> {
+    // A run that has ended has a separate notification.
+    let has_run_ended = service.latest_run().is_some_and(|run| run.state() != RunState::Active);
+    let has_failed_task = view.tasks_by_service(service.id()).any(Task::has_failed);
+    if has_run_ended || !(has_failed_task || service.is_update_paused()) {
         return None;
     }
 
-    let cause = last_failure.map(Task::describe_failure).unwrap_or_default();
-    let rollout = service_status(view, service).rollout?;
-    match rollout.state() {
-        State::Paused if !cause.is_empty() => Some(format!("{}: {cause}", rollout.reason)),
-        State::Paused | State::Failed => Some(rollout.reason),
-        _ if tasks.iter().any(|task| task.consecutive_failures >= CRASH_LOOP_FAILURES) => {
-            Some(format!("tasks keep failing: {cause}"))
-        }
-        _ => None,
-    }
+    let outcome = outcome::of_service(view, service, now);
+    (outcome.result() == DeployResult::Failed).then_some(outcome.reason)
 }
 
 fn remedy(service: &Service) -> String {

@@ -220,6 +220,7 @@ fn check_update_config(config: Option<&UpdateConfig>, field: &str) -> Result<(),
     let Some(config) = config else { return Ok(()) };
     check_duration(config.delay.as_ref(), &format!("{field} delay"))?;
     check_duration(config.monitor.as_ref(), &format!("{field} monitor"))?;
+    check_duration(config.ready_timeout.as_ref(), &format!("{field} ready timeout"))?;
 
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         let ratio = config.max_failure_ratio;

@@ -217,12 +217,12 @@ fn deploy(
     })
 }
 
-/// Restores revision `number`, or the previous revision if it is 0.
+/// Restores revision `number`, or the last one that has worked if it is 0.
 fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError> {
     let view = writer.tx.view().clone();
     let stack = writer.stack;
     query::require_stack(&view, stack)?;
-    let number = if number == 0 { revision::previous_number(&view, stack) } else { number };
+    let number = if number == 0 { revision::last_working_number(&view, stack)? } else { number };
     let manifest = revision::find(&view, stack, number)?;
 
     let mut existing = manifest.services.iter().filter_map(|s| view.by_name::<Service>(s.name()));

@@ -1,13 +1,60 @@
 //! Problems of stacks.
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::quota::Resource;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Stack, StackQuotaStatus};
+use swarm_api::{EventType, Service, Stack, StackQuotaStatus};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
+use super::outcome;
 use crate::operator::quota;
+use crate::service::problems::{
+    CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, remedy_for,
+};
+
+pub const REVISION_FAILED: Kind = Kind::new(
+    "revision-failed",
+    Severity::Warning,
+    "The latest revision of a stack has failed or was rolled back.",
+);
+
+/// Reports the stacks whose latest revision has failed. The service that failed has notified it.
+pub struct FailedRevisions;
+
+impl Check<View> for FailedRevisions {
+    fn kinds(&self) -> &'static [Kind] {
+        &[REVISION_FAILED]
+    }
+
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
+        for stack in view.all::<Stack>() {
+            check_latest_revision(view, &outcome::current(view, stack, now), report);
+        }
+    }
+}
+
+fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
+    let Some(latest) = stack.revisions.last() else { return };
+    let Some(failed) = latest.outcome.as_ref().filter(|o| o.result().is_failure()) else { return };
+
+    let summary = format!("revision {} {}", latest.number, failed.result().as_str());
+    let next = format!("deploy a correction, or run 'swarmctl stack rollback {}'", stack.name());
+    let remedy = match view.get::<Service>(Id::new(&failed.service_id)) {
+        Some(service) => format!("{}; {next}", remedy_for(view, service, &failed.task_id)),
+        None => next,
+    };
+
+    let mut entry = report
+        .add(&REVISION_FAILED, Object::of(stack), format!("{summary}: {}", failed.reason), remedy)
+        .since(failed.finished_at)
+        .log_of(&failed.task_id)
+        .redacted(summary);
+    for kind in [CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED] {
+        entry = entry.caused_by(&kind, &failed.service_id);
+    }
+}
 
 const STACK_ROLLED_BACK: Kind = Kind::new(
     "stack-rolled-back",

@@ -7,7 +7,7 @@ use swarm_api::object::Stored;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
-use super::{diff, drift, manifest, revision};
+use super::{diff, drift, manifest, outcome, revision};
 use crate::context::ControlContext;
 use crate::operator::ownership::{has_members, stack_name};
 use crate::operator::restricted_client;
@@ -26,6 +26,8 @@ pub async fn list(
 
     for stack in view.all::<Stack>() {
         let summary = stacks.entry(stack.name()).or_default();
+        let stack = &*outcome::current(&view, stack, context.clock.now());
+        summary.latest = stack.revisions.last().cloned();
         summary.revision = stack.latest_revision();
         summary.follow = redact::follow(stack, context.client.as_ref());
         summary.drifted = drift::has_drifted(&view, stack);
@@ -45,7 +47,9 @@ pub async fn get(
     let stack = request.stack.as_str();
     require_stack(&view, stack)?;
 
-    let stored = view.by_name::<Stack>(stack);
+    let now = context.clock.now();
+    let evaluated = view.by_name::<Stack>(stack).map(|stored| outcome::current(&view, stored, now));
+    let stored = evaluated.as_deref();
     let latest = stored.and_then(|stored| revision::latest_manifest(&view, stored));
     let current = current_manifest(&view, stack);
 
@@ -67,7 +71,7 @@ pub async fn get(
 
     let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
     Ok(GetStackResponse {
-        revisions: stored.map(|stored| stored.revisions.clone()).unwrap_or_default(),
+        revisions: stored.map(|stored| revisions_with_images(&view, stored)).unwrap_or_default(),
         modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
         follow: stored.and_then(|stored| redact::follow(stored, context.client.as_ref())),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
@@ -78,6 +82,17 @@ pub async fn get(
         sources: readable_sources.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
         profiles: readable_sources.map(|manifest| manifest.profiles.clone()).unwrap_or_default(),
     })
+}
+
+fn revisions_with_images(view: &View, stack: &Stack) -> Vec<StackRevision> {
+    let mut revisions = stack.revisions.clone();
+    for revision in &mut revisions {
+        let Some(manifest) = view.get::<StackManifest>(revision.manifest_id()) else { continue };
+        for spec in manifest.services.iter().filter_map(|service| service.spec.as_ref()) {
+            revision.images.insert(spec.name().to_owned(), auto_update::image(spec).to_owned());
+        }
+    }
+    revisions
 }
 
 /// Compares two revisions. By default, compares the previous revision with the current state.

@@ -6,7 +6,7 @@ use swarm_api::*;
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
-use super::{diff, gc, manifest};
+use super::{diff, gc, manifest, outcome};
 
 /// Maximum number of retained revisions, including the latest.
 const MAX_REVISIONS: usize = 10;
@@ -25,9 +25,9 @@ pub struct Origin {
     pub commit: String,
 }
 
-/// Records the stack's state as a revision unless it equals the latest, and garbage-collects the
-/// objects of evicted revisions. `before` is the state at the start of the transaction. Returns the
-/// latest revision number.
+/// Records the stack's state as a revision unless it equals a latest one that has not failed, and
+/// garbage-collects the objects of evicted revisions. `before` is the state at the start of the
+/// transaction. Returns the latest revision number.
 pub fn record(
     writer: &mut StackWriter<'_>,
     before: &View,
@@ -36,7 +36,11 @@ pub fn record(
     let stored = before.by_name::<Stack>(writer.stack);
     let declared = writer.declared_files.iter().map(String::as_str);
     let current = manifest::capture(writer.tx.view(), writer.stack, declared);
-    let mut stack = stored.cloned().unwrap_or_else(|| new_stack(writer.new_id(), writer.stack));
+    let now = writer.context.clock.now();
+    let mut stack = match stored {
+        Some(stored) => outcome::current(before, stored, now).into_owned(),
+        None => new_stack(writer.new_id(), writer.stack),
+    };
 
     if stack.revisions.is_empty() {
         // The stack may already have services, which the Docker CLI has created with the stack's
@@ -51,14 +55,29 @@ pub fn record(
     }
 
     let latest = latest_manifest(writer.tx.view(), &stack);
-    if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
+    let has_changed = latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current));
+    // Repeating a revision that did not succeed is another attempt, which needs its own outcome.
+    let is_retry = stack.revisions.last().is_some_and(|latest| {
+        latest.result().is_failure() || latest.result() == DeployResult::Superseded
+    });
+
+    if has_changed || is_retry {
+        if let Some(replaced) = stack.revisions.last_mut() {
+            replaced.outcome = replaced.outcome.take().map(|outcome| outcome.replaced(now));
+        }
+
         let Origin { action, restored, sources, profiles, source_client_id, commit } = origin;
         let id = writer.manifest_id.clone();
         let current = StackManifest { id, sources, profiles, source_client_id, ..current };
 
         let author = writer.context.user.clone();
-        let cause = StackRevision { action, author, commit, restored, ..Default::default() };
+        let outcome = Some(DeployOutcome::new(DeployResult::Deploying));
+        let cause =
+            StackRevision { action, author, commit, restored, outcome, ..Default::default() };
         append_revision(writer, &mut stack, current, cause)?;
+    } else if let Some(stored) = stored {
+        // A deployment that changes nothing writes nothing.
+        stack = stored.clone();
     }
 
     gc::remove_unused(writer)?;
@@ -103,8 +122,11 @@ fn append_revision(
         .tx
         .create(StackManifest { annotations: Some(stack_annotations(writer.stack)), ..manifest })?;
 
-    let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
-    for evicted in stack.revisions.drain(..excess) {
+    while stack.revisions.len() > MAX_REVISIONS {
+        // A series of failures must not evict the revision to which a rollback would return.
+        let last_success =
+            stack.revisions.iter().rposition(|r| r.result() == DeployResult::Succeeded);
+        let evicted = stack.revisions.remove(usize::from(last_success == Some(0)));
         writer.tx.remove::<StackManifest>(evicted.manifest_id())?;
     }
     Ok(())
@@ -146,4 +168,31 @@ pub fn find<'v>(view: &'v View, stack: &str, number: u64) -> Result<&'v StackMan
 /// Returns the number of the revision before the latest, or 0 if there is none.
 pub fn previous_number(view: &View, stack: &str) -> u64 {
     view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision).saturating_sub(1)
+}
+
+/// Returns the default target of a rollback: the newest revision that has worked and differs from
+/// the latest. If there is none, one that was replaced before it had a result is the best guess.
+pub fn last_working_number(view: &View, stack: &str) -> Result<u64, ApiError> {
+    let revisions = view.by_name::<Stack>(stack).map_or(&[][..], |stack| &stack.revisions);
+    let Some((latest, earlier @ [_, ..])) = revisions.split_last() else {
+        // `find` explains that there is no previous revision.
+        return Ok(0);
+    };
+
+    let manifest_of = |revision: &StackRevision| view.get::<StackManifest>(revision.manifest_id());
+    let mut candidates: Vec<&StackRevision> = Vec::new();
+    for revision in earlier.iter().filter(|revision| !revision.result().is_failure()) {
+        let manifests = manifest_of(revision).zip(manifest_of(latest));
+        if manifests.is_some_and(|(old, new)| !manifest::has_same_specs(old, new)) {
+            candidates.push(revision);
+        }
+    }
+
+    let has_worked = candidates.iter().rfind(|r| r.result() != DeployResult::Superseded);
+    has_worked.or(candidates.last()).map(|revision| revision.number).ok_or_else(|| {
+        ApiError::Conflict(format!(
+            "stack {stack} has no other revision that has worked: select one of 'swarmctl stack \
+             history {stack}' with --to"
+        ))
+    })
 }

@@ -152,6 +152,44 @@ fn record_outcome(status: &mut FollowStatus, outcome: SyncOutcome, report: SyncE
     }
 }
 
+/// Records that the revision of the applied commit has changed from `previous` to `outcome`. A
+/// commit whose revision fails is treated like a rejected one, so it is not deployed again.
+pub fn record_deployment(
+    status: &mut FollowStatus,
+    previous: DeployResult,
+    outcome: &DeployOutcome,
+    now: UnixTime,
+) {
+    // The error of a later commit is more relevant.
+    if status.failure.as_ref().is_some_and(|failure| failure.commit != status.applied_commit) {
+        return;
+    }
+
+    let (from, to) = if outcome.result().is_failure() {
+        let message = match outcome.result() {
+            DeployResult::RolledBack => format!("rolled back: {}", outcome.reason),
+            _ => outcome.reason.clone(),
+        };
+        status.failure = Some(SyncError {
+            commit: status.applied_commit.clone(),
+            message: escape_and_truncate(&message, MAX_ERROR_BYTES),
+            occurred_at: outcome.finished_at,
+        });
+        (SyncState::Synced, SyncState::Failed)
+    } else if previous.is_failure() {
+        status.failure = None;
+        (SyncState::Failed, SyncState::Synced)
+    } else {
+        return;
+    };
+
+    // Other states describe a later sync, whose end takes the failure into account.
+    if status.state() == from {
+        status.set_state(to);
+        status.changed_at = Some(now.into());
+    }
+}
+
 fn escape_and_truncate(text: &str, max_bytes: usize) -> String {
     let mut text = sanitize::escape_control(text).into_owned();
     sanitize::truncate_middle(&mut text, max_bytes);

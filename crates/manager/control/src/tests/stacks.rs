@@ -3,6 +3,7 @@
 mod authorization;
 mod data_updates;
 mod edits;
+mod outcomes;
 mod revisions;
 mod sops_files;
 mod uploads;

@@ -57,7 +57,8 @@ async fn external_changes_are_reported_and_can_be_reverted() {
     let request = DiffStackRequest { stack: "shop".into(), ..Default::default() };
     let changes = handlers::compare(&context, request).await.unwrap().changes;
     assert_eq!(fields(&changes), ["task.container.image: nginx -> nginx:2"]);
-    assert_eq!(roll_back(&context, 1).await.unwrap().revision, 1);
+    // The edit has superseded revision 1 before it had a result, so this is another attempt.
+    assert_eq!(roll_back(&context, 1).await.unwrap().revision, 2);
     assert!(!get(&context).await.modified);
 }
 

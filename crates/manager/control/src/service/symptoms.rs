@@ -1,0 +1,128 @@
+//! Problems of applications whose tasks are running, derived from the observations of their nodes.
+
+use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, Task, TaskState};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_raft_store::View;
+
+use super::problems::CRASH_LOOP;
+use super::remedy;
+
+const PORT_CLOSED: Kind = Kind::new(
+    "port-closed",
+    Severity::Error,
+    "A running task does not listen on a port that its service publishes or routes to.",
+);
+const PROCESSES_OOM_KILLED: Kind = Kind::new(
+    "processes-oom-killed",
+    Severity::Error,
+    "A process of a running task was killed for lack of memory within the last 15 minutes.",
+);
+const CPU_THROTTLED: Kind = Kind::new(
+    "cpu-throttled",
+    Severity::Warning,
+    "A task has been held back by its CPU limit for most of the last 20 seconds or more.",
+);
+const MOUNT_FULL: Kind =
+    Kind::new("mount-full", Severity::Error, "A volume or another mount of a task is full.");
+
+/// Reports each symptom once per service, for the first task that has it.
+pub struct Applications;
+
+impl Check<View> for Applications {
+    fn kinds(&self) -> &'static [Kind] {
+        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL]
+    }
+
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+        for service in view.all::<Service>() {
+            let mut tasks: Vec<&Task> = view
+                .tasks_by_service(service.id())
+                .filter(|task| task.observations().is_some())
+                .filter(|task| task.should_run() && task.state() == TaskState::Running)
+                .filter(|task| view.node_of(task).is_some_and(|node| !node.is_down()))
+                .collect();
+            tasks.sort_by_key(|task| task.slot);
+
+            check_ports(service, &tasks, report);
+            check_memory(service, &tasks, report);
+            check_cpu(service, &tasks, report);
+            check_mounts(service, &tasks, report);
+        }
+    }
+}
+
+fn check_ports(service: &Service, tasks: &[&Task], report: &mut Report) {
+    let ports = service.served_ports();
+
+    // The ports belong to the current spec, which an old task need not serve.
+    for task in tasks.iter().filter(|task| service.is_current_task(task)) {
+        let Some(sockets) = task.listening() else { continue };
+        let Some(&port) = ports.iter().find(|port| sockets.rejects(**port)) else { continue };
+
+        let source =
+            if service.routed_ports().contains(&port) { "route" } else { "published port" };
+        let cause = format!(
+            "{} does not listen on port {port} for its {source}: it listens on {}",
+            task.slot_name(),
+            sockets.describe()
+        );
+        let remedy = if sockets.is_loopback_only(port) {
+            format!("make the application listen on 0.0.0.0:{port} instead of localhost")
+        } else {
+            format!("correct the {source}, or make the application listen on 0.0.0.0:{port}")
+        };
+        report
+            .add(&PORT_CLOSED, Object::of(service), cause, remedy)
+            .log_of(&task.id)
+            .caused_by(&CRASH_LOOP, &service.id);
+        return;
+    }
+}
+
+fn check_memory(service: &Service, tasks: &[&Task], report: &mut Report) {
+    let kills = |task: &Task| task.observations().map_or(0, |observed| observed.oom_kills);
+    let Some(task) = tasks.iter().find(|task| kills(task) > 0) else { return };
+
+    let cause = format!(
+        "{} keeps running, but is out of memory: the OOM killer has killed {} of its processes",
+        task.slot_name(),
+        kills(task)
+    );
+    report
+        .add(&PROCESSES_OOM_KILLED, Object::of(service), cause, remedy::for_memory(task))
+        .log_of(&task.id);
+}
+
+fn check_cpu(service: &Service, tasks: &[&Task], report: &mut Report) {
+    // A job is expected to use all the time that it gets.
+    let is_throttled = |task: &Task| task.observations().is_some_and(|seen| seen.cpu_throttled);
+    let Some(task) = tasks.iter().find(|task| !service.is_job() && is_throttled(task)) else {
+        return;
+    };
+
+    let cause = format!("{} is throttled by its CPU limit most of the time", task.slot_name());
+    let remedy = "raise the CPU limit, or add replicas";
+    report.add(&CPU_THROTTLED, Object::of(service), cause, remedy);
+}
+
+fn check_mounts(service: &Service, tasks: &[&Task], report: &mut Report) {
+    for task in tasks {
+        let Some(path) = task.observations().and_then(|seen| seen.full_mounts.first()) else {
+            continue;
+        };
+
+        let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
+        let source = match mounts.find(|mount| mount.target == *path) {
+            Some(mount) if !mount.source.is_empty() => format!(" ({})", mount.source),
+            _ => String::new(),
+        };
+        let cause = format!("the mount {path}{source} of {} is full", task.slot_name());
+        report
+            .add(&MOUNT_FULL, Object::of(service), cause, "free space in it, or enlarge it")
+            .log_of(&task.id)
+            .redacted(format!("a mount of {} is full", task.slot_name()));
+        return;
+    }
+}

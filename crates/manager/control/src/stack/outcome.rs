@@ -1,0 +1,214 @@
+//! The outcome of a stack's latest revision, which combines those of its services.
+//!
+//! [`current`] computes it from a view, so every reader sees a result as soon as the tasks show it.
+//! The [`OutcomeRecorder`] stores it, so that it outlives those tasks.
+//!
+//! ```text
+//!               ┌─▶ Succeeded ◀─┐ it recovers, or starts to crash
+//!  Deploying ───┼─▶ Failed ◀────┘ within the probation period
+//!               ├─▶ RolledBack  (also from Failed)
+//!               └─▶ Superseded
+//! ```
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use swarm_api::id::Id;
+use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
+use swarm_api::{DeployResult, DeployOutcome, Service, Stack, StackManifest, StackRevision};
+use swarm_controller::changes::affects;
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_raft_store::{Change, Store, StoreError, View};
+
+use super::{manifest, revision, sync_status};
+use crate::status::crash_loop;
+use crate::status::outcome::{of_rolled_back, of_service};
+
+/// Time after its success in which a crash loop still makes a revision fail. The monitor period is
+/// too short for an application that crashes after its first requests.
+const PROBATION: Duration = Duration::from_secs(10 * 60);
+/// Bounds of the interval between evaluations, which grows with the age of the revision.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(15);
+const INTERVAL_DIVISOR: u32 = 8;
+
+/// Returns `stack` with the outcome that its latest revision has at `now`, and with the effect of
+/// that outcome on following.
+pub fn current<'v>(view: &'v View, stack: &'v Stack, now: UnixTime) -> Cow<'v, Stack> {
+    let Some(latest) = stack.revisions.last() else { return Cow::Borrowed(stack) };
+    let manifest = revision::latest_manifest(view, stack);
+    let Some(outcome) = manifest.and_then(|manifest| next_outcome(view, latest, manifest, now))
+    else {
+        return Cow::Borrowed(stack);
+    };
+
+    let mut updated = stack.clone();
+    if let Some(status) = updated.follow.as_mut().and_then(|follow| follow.status.as_mut())
+        && status.applied_revision == latest.number
+    {
+        sync_status::record_deployment(status, latest.result(), &outcome, now);
+    }
+    if let Some(latest) = updated.revisions.last_mut() {
+        latest.outcome = Some(outcome);
+    }
+    Cow::Owned(updated)
+}
+
+/// Returns whether the outcome of the latest revision can still change.
+fn is_open(latest: &StackRevision, now: UnixTime) -> bool {
+    match latest.result() {
+        DeployResult::Deploying | DeployResult::Failed => true,
+        DeployResult::Succeeded => {
+            let finished_at = latest.outcome.as_ref().and_then(|outcome| outcome.finished_at);
+            finished_at.is_some_and(|time| now < UnixTime::from(time) + PROBATION)
+        }
+        DeployResult::Unknown | DeployResult::RolledBack | DeployResult::Superseded => false,
+    }
+}
+
+/// Returns the outcome of the latest revision, or `None` if the stored one still applies.
+fn next_outcome(
+    view: &View,
+    latest: &StackRevision,
+    manifest: &StackManifest,
+    now: UnixTime,
+) -> Option<DeployOutcome> {
+    if !is_open(latest, now) {
+        return None;
+    }
+
+    let stored = latest.result();
+    if stored == DeployResult::Succeeded {
+        let crashing = manifest.services.iter().filter(|declared| {
+            let service = view.by_name::<Service>(declared.name());
+            service.is_some_and(|service| crash_loop::find(view, service, now).is_some())
+        });
+        let mut outcomes = crashing.map(|declared| of_member(view, declared, now));
+        return outcomes.find(|outcome| outcome.result() == DeployResult::Failed);
+    }
+
+    let outcomes = manifest.services.iter().map(|declared| of_member(view, declared, now));
+    let mut outcome = combine(outcomes);
+    match outcome.result() {
+        DeployResult::Deploying if stored == DeployResult::Deploying => return Some(outcome),
+        // A failure stands until the revision has proven itself.
+        DeployResult::Deploying | DeployResult::Failed | DeployResult::Superseded
+            if stored == DeployResult::Failed =>
+        {
+            return None;
+        }
+        _ => {}
+    }
+
+    // Services that the revision has not changed have succeeded before it existed.
+    let created_at = latest.created_at.map_or(now, UnixTime::from);
+    let finished_at = outcome.finished_at.map_or(created_at, UnixTime::from).max(created_at);
+    outcome.finished_at = Some(finished_at.into());
+    Some(outcome)
+}
+
+/// Returns the outcome of one service of a revision, with the service's name in the reason.
+fn of_member(view: &View, declared: &Service, now: UnixTime) -> DeployOutcome {
+    let name = declared.name();
+    let superseded = |reason: &str| DeployOutcome {
+        reason: reason.to_owned(),
+        ..DeployOutcome::new(DeployResult::Deploying).replaced(now)
+    };
+
+    let mut outcome = match view.by_name::<Service>(name) {
+        None => superseded("was removed"),
+        Some(service) if runs_declared_tasks(view, service, declared) => {
+            of_service(view, service, now)
+        }
+        Some(service) => match of_rolled_back(service).or_else(|| earlier_rollback(service)) {
+            Some(failed) => DeployOutcome { result: DeployResult::RolledBack.into(), ..failed },
+            None => superseded("was updated separately"),
+        },
+    };
+
+    if !outcome.reason.is_empty() && !outcome.reason.contains(name) {
+        outcome.reason = format!("{name}: {}", outcome.reason);
+    }
+    outcome
+}
+
+/// Returns the outcome of the spec before the current one, if it was rolled back automatically.
+/// Scaling the service since then has cleared its update status.
+fn earlier_rollback(service: &Service) -> Option<DeployOutcome> {
+    let outcome = service.history.last()?.outcome.clone();
+    outcome.filter(|outcome| outcome.result() == DeployResult::RolledBack)
+}
+
+/// Returns whether the service still has the tasks of the revision. It may have been scaled.
+fn runs_declared_tasks(view: &View, service: &Service, declared: &Service) -> bool {
+    let actual = manifest::declared_state(view, service);
+    actual.task_spec() == declared.task_spec() && actual.ports() == declared.ports()
+}
+
+/// Returns the most severe outcome, and among those the one that has finished last.
+fn combine(outcomes: impl Iterator<Item = DeployOutcome>) -> DeployOutcome {
+    let rank = |outcome: &DeployOutcome| {
+        let severity = match outcome.result() {
+            DeployResult::Unknown | DeployResult::Succeeded => 0,
+            DeployResult::Deploying => 1,
+            DeployResult::Superseded => 2,
+            DeployResult::Failed => 3,
+            DeployResult::RolledBack => 4,
+        };
+        (severity, outcome.finished_at.map(UnixTime::from), !outcome.reason.is_empty())
+    };
+    outcomes.max_by_key(rank).unwrap_or_else(|| DeployOutcome::new(DeployResult::Succeeded))
+}
+
+/// Stores the outcome of each stack's latest revision when its result changes.
+///
+/// It polls, because watching the tasks would wake it for each of them in a large deployment.
+pub struct OutcomeRecorder {
+    pub store: Store,
+    pub clock: Clock,
+}
+
+impl Controller for OutcomeRecorder {
+    /// The number of the latest revision.
+    type Input = u64;
+    const NAME: &'static str = "stack-outcomes";
+
+    fn is_relevant(change: &Change) -> bool {
+        affects::<Stack>(change)
+    }
+
+    fn inputs(&self, view: &View) -> Jobs<u64> {
+        view.all::<Stack>().map(|stack| (stack.id.clone(), stack.latest_revision())).collect()
+    }
+
+    async fn run(&self, key: &str, _: u64) -> Result<Next, JobError> {
+        let id = Id::<Stack>::new(key);
+        let now = self.clock.now();
+
+        if with_new_result(&self.store.view(), id, now).is_some() {
+            let written = self.store.transact(now, |tx| match with_new_result(tx.view(), id, now) {
+                Some(stack) => tx.update(stack),
+                None => Ok::<_, StoreError>(()),
+            });
+            written.await?;
+        }
+
+        let view = self.store.view();
+        let latest = view.get::<Stack>(id).and_then(|stack| stack.revisions.last());
+        let Some(latest) = latest.filter(|latest| is_open(latest, now)) else {
+            return Ok(Next::on_change());
+        };
+        let age = now.saturating_duration_since(latest.created_at.map_or(now, UnixTime::from));
+        Ok(Next::after((age / INTERVAL_DIVISOR).clamp(MIN_INTERVAL, MAX_INTERVAL)))
+    }
+}
+
+/// Returns the stack to store, or `None` if the result of its latest revision has not changed.
+fn with_new_result(view: &View, id: &Id<Stack>, now: UnixTime) -> Option<Stack> {
+    let stored = view.get::<Stack>(id)?;
+    let updated = current(view, stored, now);
+    let has_changed = updated.revisions.last()?.result() != stored.revisions.last()?.result();
+    has_changed.then(|| updated.into_owned())
+}

@@ -1,0 +1,95 @@
+//! Recognizes a slot whose tasks keep exiting, even while its current task is up.
+
+use std::time::Duration;
+
+use swarm_api::object::Stored;
+use swarm_api::time::{UnixTime, to_std_or};
+use swarm_api::{RestartCondition, Service, Task, TaskState, TerminationReason, defaults, slot};
+use swarm_raft_store::View;
+
+/// Number of consecutive failures in one slot that make a crash loop.
+pub const CRASH_LOOP_FAILURES: u32 = 3;
+/// A task that fails after a longer run is not part of a loop.
+const MAX_RUN: Duration = Duration::from_secs(30 * 60);
+/// A loop has ended once a task has run for this long, and for twice as long as those that failed.
+const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
+/// A process that exits with 0 within this time has done no work, unless a longer restart delay
+/// shows that it is meant to run periodically.
+const MAX_IMMEDIATE_EXIT: Duration = Duration::from_secs(10);
+
+/// A slot whose tasks keep exiting.
+pub struct CrashLoop<'v> {
+    /// The task that has exited last.
+    pub last: &'v Task,
+    /// Number of consecutive exits.
+    pub count: u32,
+}
+
+impl CrashLoop<'_> {
+    /// Describes the loop with the error of its last task.
+    pub fn describe(&self) -> String {
+        let name = self.last.slot_name();
+        let count = self.count;
+        if self.last.state() == TaskState::Complete {
+            return format!("{name} has exited at once with code 0, {count} times in a row");
+        }
+        format!("{name} has failed {count} times in a row: {}", self.last.status_reason())
+    }
+}
+
+/// Returns the first crash loop among the tasks that have the current spec.
+pub fn find<'v>(view: &'v View, service: &Service, now: UnixTime) -> Option<CrashLoop<'v>> {
+    let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
+    if !tasks().any(Task::is_terminal) {
+        return None;
+    }
+
+    slot::group(tasks()).values().find_map(|tasks| in_slot(service, tasks, now))
+}
+
+/// `tasks` starts with the current task of the slot, followed by older ones.
+fn in_slot<'v>(service: &Service, tasks: &[&'v Task], now: UnixTime) -> Option<CrashLoop<'v>> {
+    let current = *tasks.first()?;
+    if !current.should_run() || current.is_completed_job_task() {
+        return None;
+    }
+
+    let exited = tasks.iter().copied().filter(|task| has_exited(task));
+    let crashed: Vec<&Task> = exited.take_while(|task| is_crash(service, task)).collect();
+    let last = *crashed.first()?;
+
+    // The history of the slot may be shorter than the loop.
+    let retained = u32::try_from(crashed.len()).unwrap_or(u32::MAX);
+    let count = retained.max(current.consecutive_failures + u32::from(current.has_failed()));
+
+    let longest_run = crashed.iter().map(|task| run_time(task, now)).max().unwrap_or_default();
+    let is_stable = current.state() == TaskState::Running
+        && run_time(current, now) >= MIN_STABLE_RUN.max(longest_run * 2);
+    (count >= CRASH_LOOP_FAILURES && !is_stable).then_some(CrashLoop { last, count })
+}
+
+/// Returns whether the task has ended without being stopped by the managers or by its node.
+pub fn has_exited(task: &Task) -> bool {
+    let reason = task.status.as_ref().map(|status| status.termination_reason());
+    matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+        && reason == Some(TerminationReason::Unspecified)
+}
+
+fn is_crash(service: &Service, task: &Task) -> bool {
+    let run_time = run_time(task, UnixTime::EPOCH);
+    if task.state() != TaskState::Complete {
+        return run_time <= MAX_RUN;
+    }
+
+    let policy = service.restart_policy();
+    let delay = to_std_or(policy.delay.as_ref(), defaults::RESTART_DELAY);
+    policy.condition() == RestartCondition::Any && run_time.max(delay) <= MAX_IMMEDIATE_EXIT
+}
+
+/// Returns how long the task has run. `now` matters only if it is still running.
+fn run_time(task: &Task, now: UnixTime) -> Duration {
+    let Some(started_at) = task.running_since else { return Duration::ZERO };
+    let ended_at = task.status.as_ref().and_then(|status| status.timestamp);
+    let end = ended_at.filter(|_| task.is_terminal()).map_or(now, UnixTime::from);
+    end.saturating_duration_since(started_at.into())
+}

@@ -1,0 +1,200 @@
+//! The outcomes of revisions, and the problems of failing applications, with simulated agents.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use swarm_access::managers::Managers;
+use swarm_api::time::UnixTime;
+use swarm_controller::Controller;
+use swarm_controller::clock::Clock;
+use swarm_orchestrator::testing::World;
+use swarm_problem::Check;
+use swarm_problem::list::root_causes;
+
+use super::*;
+use crate::service::problems::RunningTasks;
+use crate::service::symptoms::Applications;
+use crate::stack::outcome::OutcomeRecorder;
+use crate::stack::problems::FailedRevisions;
+use crate::stack::sync_status::record_deployment;
+
+/// A cluster in which the tasks of an image fail if its name contains `bad`.
+struct Shop {
+    world: World,
+    context: ControlContext,
+    now: Arc<Mutex<UnixTime>>,
+}
+
+impl Shop {
+    fn new() -> Self {
+        let world = World::new(&["n1"]);
+        let now = Arc::new(Mutex::new(world.now));
+        let time = now.clone();
+        let clock = Clock::new(move || std::time::SystemTime::from(*time.lock()));
+        let context = ControlContext::new(world.store.clone(), Managers::Standalone, clock);
+        Self { world, context, now }
+    }
+
+    async fn release(&mut self, image: &str, on_failure: FailureAction, seconds: u32) {
+        let stack = shop_with(|stack| {
+            container(web(stack)).image = image.into();
+            let failure_action = on_failure.into();
+            web(stack).update = Some(UpdateConfig { failure_action, ..Default::default() });
+        });
+        deploy(&self.context, stack).await.unwrap();
+        self.advance(seconds).await;
+    }
+
+    async fn advance(&mut self, seconds: u32) {
+        self.world.advance_secs(seconds);
+        *self.now.lock() = self.world.now;
+
+        let recorder =
+            OutcomeRecorder { store: self.world.store.clone(), clock: self.context.clock.clone() };
+        recorder.run(&stored::<Stack>(&self.context, "shop").id, 0).await.unwrap();
+    }
+
+    async fn results(&self) -> Vec<&'static str> {
+        get(&self.context).await.revisions.iter().map(|r| r.result().as_str()).collect()
+    }
+
+    fn running_task(&self) -> Task {
+        self.world.active_tasks(&stored::<Service>(&self.context, "shop_web").id).remove(0)
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let view = self.world.store.view();
+        let mut problems = RunningTasks.problems(&view, self.world.now);
+        problems.extend(Applications.problems(&view, self.world.now));
+        problems.extend(FailedRevisions.problems(&view, self.world.now));
+        root_causes(problems)
+    }
+
+    fn codes(&self) -> Vec<String> {
+        self.problems().into_iter().map(|problem| problem.code).collect()
+    }
+}
+
+/// Runs a test without Tokio's cooperative scheduling. [`World`] blocks on the store, and would wait
+/// forever once the budget of the test's task is used up.
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(tokio::task::unconstrained(test));
+}
+
+const ROLL_BACK: FailureAction = FailureAction::FailureRollback;
+const PAUSE: FailureAction = FailureAction::FailurePause;
+
+#[test]
+fn success_needs_the_monitor_period() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 1).await;
+    assert_eq!(shop.results().await, ["deploying"]);
+    shop.release("app:2", PAUSE, 60).await;
+    assert_eq!(shop.results().await, ["superseded", "succeeded"]);
+    assert_eq!(shop.codes(), [""; 0]);
+    });
+}
+
+#[test]
+fn rollback_skips_failed_revisions_and_outlives_many_of_them() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", ROLL_BACK, 60).await;
+    shop.release("bad:1", ROLL_BACK, 60).await;
+    assert_eq!(shop.results().await, ["succeeded", "rolled back"]);
+    assert_eq!(shop.codes(), ["revision-failed"]);
+    assert!(shop.problems()[0].cause.contains("shop_web.1: failed"), "{:?}", shop.problems());
+
+    // Each attempt with the same image is a revision.
+    for _ in 0..12 {
+        shop.release("bad:1", ROLL_BACK, 60).await;
+    }
+    shop.release("app:3", ROLL_BACK, 60).await;
+    shop.release("bad:2", PAUSE, 60).await;
+    shop.release("app:4", PAUSE, 60).await;
+    roll_back(&shop.context, 0).await.unwrap();
+    assert_eq!(current_image(&shop.context), "app:3");
+    });
+}
+
+#[test]
+fn last_success_is_retained() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 60).await;
+    for number in 0..12 {
+        shop.release(&format!("bad:{number}"), PAUSE, 60).await;
+    }
+    roll_back(&shop.context, 0).await.unwrap();
+    assert_eq!(current_image(&shop.context), "app:1");
+    });
+}
+
+#[test]
+fn automatic_rollback_does_not_return_to_a_paused_update() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 60).await;
+    shop.release("bad:1", PAUSE, 60).await;
+    shop.release("bad:2", ROLL_BACK, 120).await;
+    assert_eq!(current_image(&shop.context), "app:1");
+
+    let history = stored::<Service>(&shop.context, "shop_web").history;
+    let results: Vec<_> = history.iter().flat_map(|r| &r.outcome).map(|o| o.result()).collect();
+    assert_eq!(results, [DeployResult::Succeeded, DeployResult::Failed, DeployResult::RolledBack]);
+    });
+}
+
+#[test]
+fn crash_loop_is_one_problem_while_the_task_is_up_and_ends_with_a_long_run() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 20).await;
+    for _ in 0..3 {
+        assert_eq!(shop.codes(), [""; 0]);
+        shop.world.report_state(&shop.running_task().id, TaskState::Failed);
+        shop.advance(25).await;
+    }
+    assert_eq!(shop.running_task().state(), TaskState::Running);
+    assert_eq!(shop.codes(), ["crash-loop"]);
+    assert_eq!(shop.results().await, ["failed"]);
+
+    shop.advance(120).await;
+    assert_eq!(shop.codes(), [""; 0]);
+    assert_eq!(shop.results().await, ["succeeded"]);
+    });
+}
+
+#[test]
+fn observations_of_a_running_task_become_problems() {
+    run(async {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 20).await;
+    shop.world.edit::<Task>(&shop.running_task().id, |task| {
+        task.status.as_mut().unwrap().observations = Some(TaskObservations {
+            oom_kills: 2,
+            cpu_throttled: true,
+            full_mounts: vec!["/data".into()],
+            listening: None,
+        });
+    });
+    assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full"]);
+    });
+}
+
+#[test]
+fn commit_fails_and_recovers_with_its_revision() {
+    let now = UnixTime::EPOCH;
+    let state = SyncState::Synced.into();
+    let mut status = FollowStatus { state, applied_commit: "c".into(), ..Default::default() };
+
+    let failed = DeployOutcome::new(DeployResult::Failed);
+    record_deployment(&mut status, DeployResult::Deploying, &failed, now);
+    assert!(status.problem().unwrap().starts_with("commit c failed"));
+
+    let recovered = DeployOutcome::new(DeployResult::Succeeded);
+    record_deployment(&mut status, DeployResult::Failed, &recovered, now);
+    assert_eq!((status.state(), status.failure), (SyncState::Synced, None));
+}
