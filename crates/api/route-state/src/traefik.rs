@@ -38,6 +38,11 @@ const CONTAINER_LABELS: &str =
 enum TranslateError {
     #[error("label traefik.enable=true is missing")]
     NotEnabled,
+    #[error(
+        "they have the syntax of Traefik v1: replace traefik.frontend.rule and traefik.port with \
+         traefik.http.routers and traefik.http.services labels"
+    )]
+    Version1,
     #[error(transparent)]
     Excluded(#[from] Exclusion),
     #[error("the service has routes in its spec")]
@@ -116,6 +121,10 @@ impl<'a> Translator<'a> {
         labels: &Labels<'_>,
         warnings: &mut BTreeSet<String>,
     ) -> Result<Vec<HttpRoute>, TranslateError> {
+        let is_version1 = labels.unsupported.iter().any(|key| key.contains(".frontend."));
+        if is_version1 && labels.routers.is_empty() && labels.exposure != Exposure::Disabled {
+            return Err(TranslateError::Version1);
+        }
         if !is_exposed(self.instance.as_ref(), service, labels)? {
             return Ok(Vec::new());
         }

@@ -21,6 +21,7 @@ mod mount;
 mod namespace;
 mod network;
 mod port;
+mod repository_file;
 mod resources;
 mod route;
 mod service;
@@ -52,7 +53,7 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
     // because converting the services determines which of them are used.
     converter.parse_volume_policies();
     converter.loaded_secrets = converter.secrets();
-    let configs = converter.configs();
+    let mut configs = converter.configs();
     let services = converter.services();
     let mut secrets = std::mem::take(&mut converter.loaded_secrets);
     let networks = converter.networks();
@@ -66,6 +67,12 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
         secrets.push(secret);
     }
     secrets.sort_by(|a, b| a.key.cmp(&b.key));
+
+    for (config, position) in std::mem::take(&mut converter.repository_files) {
+        positions.entry(format!("configs.{}", config.key)).or_insert(position);
+        configs.push(config);
+    }
+    configs.sort_by(|a, b| a.key.cmp(&b.key));
 
     let stack = Stack {
         name: stack.to_owned(),
@@ -177,6 +184,10 @@ struct Converter<'a> {
     volume_policies: BTreeMap<String, VolumePolicy>,
     /// Secrets that hold the encrypted env files of the services.
     env_file_secrets: Vec<sops::EnvFileSecret>,
+    /// The Dockerfile or context for lack of which the current service is not built.
+    missing_build_file: Option<std::path::PathBuf>,
+    /// Configs that hold the files of a repository that services mount.
+    repository_files: Vec<repository_file::RepositoryFile>,
 }
 
 /// Handling of creation options that are set on an external object.
@@ -220,6 +231,8 @@ impl<'a> Converter<'a> {
             published_ports: BTreeMap::new(),
             warned_docker_socket: false,
             volume_policies: BTreeMap::new(),
+            missing_build_file: None,
+            repository_files: Vec::new(),
             env_file_secrets: Vec::new(),
         }
     }

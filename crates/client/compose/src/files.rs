@@ -21,7 +21,8 @@ pub type Variables = BTreeMap<String, String>;
 pub enum BindSourceError {
     #[error(
         "bind source \"{0}\" must be absolute, because local files are not available on the \
-         nodes: use a config for a file, a named volume for data, or build the files into the image"
+         nodes: use a config for a file (or \":ro\" for a file of a followed repository), a named \
+         volume for data, or build the files into the image"
     )]
     Relative(String),
     #[error(

@@ -112,7 +112,12 @@ impl<'a> RouteIndex<'a> {
         let has_passthrough =
             [a.protocol(), b.protocol()].contains(&BackendProtocol::TlsPassthrough);
         let certificates = a.certificate.as_ref().zip(b.certificate.as_ref());
-        if a.matches_same_requests(b) {
+        if a.matches_same_requests(b) && has_passthrough && !share_https {
+            Some(
+                "both match the same requests, because the passthrough route redirects HTTP to \
+                 HTTPS: add scheme=https to it",
+            )
+        } else if a.matches_same_requests(b) {
             Some("both match the same requests")
         } else if share_https && has_passthrough {
             Some("a TLS passthrough route receives all HTTPS connections for its host")

@@ -19,6 +19,7 @@ impl<'a> Converter<'a> {
     /// Returns the build configuration, or `None` if the service has none or its build files are
     /// unavailable.
     pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
+        self.missing_build_file = None;
         let build = service.get("build")?;
         self.report.ok_or_record(build.entries())?;
 
@@ -163,6 +164,7 @@ impl<'a> Converter<'a> {
                 self.report.errors.push(build.error(message));
             }
             _ => {
+                self.missing_build_file = Some(required_path.to_owned());
                 let path = required_path.display();
                 let message = format!("ignored: build skipped because {path} was not found");
                 self.report.warn(&build.node.position, &build.path, message);

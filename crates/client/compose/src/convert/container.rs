@@ -33,7 +33,7 @@ impl<'a> Converter<'a> {
             env: self.environment(service, &mut secrets),
             mounts: self.mounts(service),
             secrets,
-            configs: self.config_references(service),
+            configs: [self.config_references(service), self.repository_file_references(service)].concat(),
             healthcheck: self.healthcheck(service),
             post_start: self.hooks(service, "post_start"),
             pre_stop: self.hooks(service, "pre_stop"),
@@ -73,12 +73,16 @@ impl<'a> Converter<'a> {
 
         // What Compose calls `entrypoint` and `command`, the Swarm API calls command and args.
         container.command = report.field_or_default(service, "entrypoint", parse_entrypoint);
-        container.args = if container.command.is_empty() {
-            report.field_or_default(service, "command", parse_command)
-        } else {
-            // A custom entrypoint already discards the image's command, so an empty one is valid.
-            report.field_or_default(service, "command", View::strings)
-        };
+        container.args = report.field_or_default(service, "command", View::strings);
+        // A custom entrypoint already discards the image's command.
+        if container.command.is_empty()
+            && let Some(command) = service.get("command")
+            && command.strings().is_ok_and(|args| args.is_empty())
+        {
+            let message = "ignored: as in Docker Swarm, the image's command is used: to run its \
+                           entrypoint without arguments, set entrypoint";
+            report.warn(&command.node.position, &command.path, message);
+        }
         if container.command == [""]
             && container.args.is_empty()
             && let Some(entrypoint) = service.get("entrypoint")
@@ -259,15 +263,6 @@ fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
 fn parse_entrypoint(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     let args = view.strings()?;
     Ok(if args.is_empty() { vec![String::new()] } else { args })
-}
-
-fn parse_command(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
-    let args = view.strings()?;
-    if args.is_empty() {
-        Err(view.error("cannot clear the image's command: remove the key"))
-    } else {
-        Ok(args)
-    }
 }
 
 fn parse_address(view: &View<'_>) -> Result<String, Diagnostic> {

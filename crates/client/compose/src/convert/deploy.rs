@@ -102,6 +102,7 @@ impl<'a> Converter<'a> {
             monitor: report.parse_field(&view, "monitor", View::duration),
             max_failure_ratio: report.field_or_default(&view, "max_failure_ratio", parse_ratio),
             order: order.unwrap_or_default().into(),
+            ready_timeout: report.parse_field(&view, "x-ready-timeout", View::duration),
         })
     }
 
@@ -110,11 +111,12 @@ impl<'a> Converter<'a> {
         &mut self,
         service: &View<'a>,
         deploy: &View<'a>,
+        is_job: bool,
     ) -> Option<RestartPolicy> {
         let short_form = service.get("restart");
         let Some(view) = deploy.get("restart_policy") else {
             let view = short_form?;
-            if view.node.scalar() == Some("no") {
+            if view.node.scalar() == Some("no") && !is_job {
                 let message = "\"no\" does not set a restart policy in a cluster, so tasks are \
                                still restarted: to run them once, set \
                                deploy.restart_policy.condition: none";

@@ -23,6 +23,10 @@ impl<'a> Converter<'a> {
         let mut mounts = Vec::new();
         let node_loss = self.node_loss(service);
         for item in self.report.list_items(service, "volumes") {
+            if self.is_repository_mount(&item) {
+                continue;
+            }
+
             let mount = self.convert_mount(&item, node_loss);
             if mount.as_ref().is_ok_and(docker_socket::is_socket_mount) {
                 self.warn_docker_socket(service, &item);
@@ -264,7 +268,7 @@ fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
     Ok(Mount { target: target.to_owned(), tmpfs_options: extra_options, ..mount })
 }
 
-fn parse_target(target: &View<'_>) -> Result<String, Diagnostic> {
+pub(super) fn parse_target(target: &View<'_>) -> Result<String, Diagnostic> {
     let text = target.str()?;
     if text.starts_with('/') {
         return Ok(text.to_owned());

@@ -60,9 +60,20 @@ impl<'a> Converter<'a> {
     /// Returns the mode of a service, which defaults to a job if it has a schedule or another
     /// service waits for its completion.
     fn service_mode(&mut self, entry: &Entry, view: &View<'a>, deploy: &View<'a>) -> Mode {
-        let default_to_job =
-            deploy.get("x-schedule").is_some() || self.must_complete_services.contains(&entry.key);
+        let default_to_job = self.defaults_to_job(entry, deploy);
         self.mode(view, deploy, default_to_job)
+    }
+
+    /// Returns whether the service is a job, without reporting an invalid mode.
+    fn runs_as_job(&self, entry: &Entry, deploy: &View<'a>) -> bool {
+        match deploy.get("mode") {
+            Some(mode) => mode.node.scalar().is_some_and(|mode| mode.ends_with("-job")),
+            None => self.defaults_to_job(entry, deploy),
+        }
+    }
+
+    fn defaults_to_job(&self, entry: &Entry, deploy: &View<'a>) -> bool {
+        deploy.get("x-schedule").is_some() || self.must_complete_services.contains(&entry.key)
     }
 
     fn convert_service(&mut self, entry: &'a Entry, view: &View<'a>) -> StackService {
@@ -73,7 +84,11 @@ impl<'a> Converter<'a> {
 
         let build = self.build_config(view);
         if view.get("image").is_none() && build.is_none() {
-            self.report_error(entry, view, "no image specified: set the image key");
+            let mut message = "no image specified: set the image key".to_owned();
+            if let Some(path) = self.missing_build_file.take() {
+                message += &format!(", or create {} to build one", path.display());
+            }
+            self.report_error(entry, view, message);
         }
 
         let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
@@ -121,7 +136,7 @@ impl<'a> Converter<'a> {
         let mut task = TaskSpec {
             container: Some(self.container(view)),
             resources: self.resources(view, deploy),
-            restart: self.restart_policy(view, deploy),
+            restart: self.restart_policy(view, deploy, self.runs_as_job(entry, deploy)),
             placement: self.placement(view, deploy),
             log_driver: self.logging(view),
             networks: self.attachments(entry, view),

@@ -80,10 +80,6 @@ fn rejects_invalid_values_with_position() {
             "4:17: services.web.entrypoint: command is required: an empty entrypoint also \
              clears the image's command",
         ),
-        (
-            "command: []",
-            "4:14: services.web.command: cannot clear the image's command: remove the key",
-        ),
         ("command: \"a 'b\"", "4:14: services.web.command: \"a 'b\": unterminated quote"),
         (
             "hostname: \"{{.Nope}}\"",
