@@ -1,6 +1,7 @@
 //! Images of services: pinning to a digest, so that all nodes run the same image, and names in the
 //! cluster registry.
 
+pub mod docker_config;
 mod error;
 pub mod registry;
 pub mod signing;

@@ -6,8 +6,9 @@ mod credentials;
 mod login;
 mod logout;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use swarm_api::RegistryAuth;
+use swarm_client::image::docker_config::registry_host;
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
 
@@ -18,11 +19,6 @@ use self::credentials::CredentialStore;
 use crate::output;
 
 pub use cluster::RegistryRef;
-
-/// Docker Hub domain in image references.
-const DOCKER_HUB: &str = "docker.io";
-/// Alternative Docker Hub hostnames accepted by `login`.
-const DOCKER_HUB_HOSTS: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "hub.docker.com"];
 
 /// Returns the user's stored credentials for the registry of `image`.
 pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
@@ -58,17 +54,8 @@ pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
 
 /// Normalizes a `login` server address to the registry host used in image references.
 pub fn parse_host(server: &str) -> Result<String> {
-    let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
-    let host = rest.split('/').next().unwrap_or_default();
-    if host.is_empty() || DOCKER_HUB_HOSTS.contains(&host) {
-        return Ok(DOCKER_HUB.to_owned());
-    }
-
-    // The repository name is a placeholder; only the host is used.
-    match ImageRef::parse(&format!("{host}/image")) {
-        Ok(image) if image.registry == host => Ok(image.registry),
-        _ => bail!("invalid registry \"{server}\": expected HOST[:PORT]"),
-    }
+    registry_host(server)
+        .with_context(|| format!("invalid registry \"{server}\": expected HOST[:PORT]"))
 }
 
 #[cfg(test)]

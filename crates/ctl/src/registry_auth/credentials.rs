@@ -13,11 +13,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use swarm_api::RegistryAuth;
+use swarm_client::image::docker_config::{find_auth, is_key_for, server_key};
 
-use super::{DOCKER_HUB, parse_host};
-
-/// Key under which Docker stores Docker Hub credentials.
-const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 /// Username that credential helpers use to mark an identity token.
 const TOKEN_USER: &str = "<token>";
 /// Response defined by the credential helper protocol for missing credentials.
@@ -29,17 +26,11 @@ pub struct CredentialStore {
     config: Map<String, Value>,
 }
 
-/// Entry of `auths` in `config.json`.
-#[derive(Default, Serialize, Deserialize)]
+/// Entry of `auths` in `config.json`, as `login` writes it.
+#[derive(Serialize)]
 struct AuthEntry {
-    /// Base64-encoded `USER:PASSWORD`, which takes precedence over the separate fields.
-    auth: Option<String>,
-    #[serde(skip_serializing)]
-    username: Option<String>,
-    #[serde(skip_serializing)]
-    password: Option<String>,
-    #[serde(rename = "identitytoken", skip_serializing)]
-    identity_token: Option<String>,
+    /// Base64-encoded `USER:PASSWORD`.
+    auth: String,
 }
 
 /// Credentials in the credential helper protocol.
@@ -97,23 +88,8 @@ impl CredentialStore {
             return get_from_helper(&helper, registry);
         }
 
-        let Some(entry) = self.auths_entry(registry) else { return Ok(None) };
-        let invalid = || format!("invalid credentials for {registry} in {}", self.path.display());
-        let entry =
-            Option::<AuthEntry>::deserialize(entry).with_context(invalid)?.unwrap_or_default();
-        let mut auth = RegistryAuth {
-            registry: registry.to_owned(),
-            username: entry.username.unwrap_or_default(),
-            password: entry.password.unwrap_or_default(),
-            identity_token: entry.identity_token.unwrap_or_default(),
-        };
-
-        if let Some(encoded) = entry.auth.filter(|encoded| !encoded.is_empty()) {
-            (auth.username, auth.password) = decode_auth(&encoded).with_context(invalid)?;
-        }
-
-        let empty = auth.username.is_empty() && auth.identity_token.is_empty();
-        Ok((!empty).then_some(auth))
+        find_auth(&self.config, registry)
+            .with_context(|| format!("invalid credentials for {registry} in {}", self.path.display()))
     }
 
     /// Stores the credentials and returns their location.
@@ -131,7 +107,7 @@ impl CredentialStore {
         let encoded = STANDARD.encode(format!("{}:{}", auth.username, auth.password));
         let auths = self.config.entry("auths").or_insert_with(|| Map::new().into());
         let auths = auths.as_object_mut().context("\"auths\" is not an object")?;
-        let entry = AuthEntry { auth: Some(encoded), ..AuthEntry::default() };
+        let entry = AuthEntry { auth: encoded };
         auths.insert(server_key(&auth.registry).to_owned(), serde_json::to_value(entry)?);
 
         self.write()?;
@@ -157,16 +133,6 @@ impl CredentialStore {
             }
         }
         Ok(existed)
-    }
-
-    fn auths_entry(&self, registry: &str) -> Option<&Value> {
-        let auths = self.config.get("auths")?.as_object()?;
-        if let Some(entry) = auths.get(server_key(registry)) {
-            return Some(entry);
-        }
-
-        let (_, entry) = auths.iter().find(|(key, _)| is_key_for(key, registry))?;
-        Some(entry)
     }
 
     /// Returns the credential helper for `registry`, falling back to `credsStore`.
@@ -199,23 +165,6 @@ fn write_json(path: &Path, config: &Map<String, Value>) -> Result<()> {
 
     file.persist(path)?;
     Ok(())
-}
-
-/// Decodes the `auth` field into a username and a password.
-fn decode_auth(encoded: &str) -> Option<(String, String)> {
-    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-    let (user, password) = decoded.split_once(':')?;
-    Some((user.to_owned(), password.trim_end_matches('\0').to_owned()))
-}
-
-/// Returns whether a key of `auths`, which may be a URL, refers to `registry`.
-fn is_key_for(key: &str, registry: &str) -> bool {
-    parse_host(key).is_ok_and(|host| host == registry)
-}
-
-/// Returns the key that Docker uses for the registry in `config.json` and with credential helpers.
-fn server_key(registry: &str) -> &str {
-    if registry == DOCKER_HUB { DOCKER_HUB_KEY } else { registry }
 }
 
 fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
@@ -267,6 +216,8 @@ fn run_with_input(binary: &str, arg: &str, input: &str) -> std::io::Result<std::
 
 #[cfg(test)]
 mod tests {
+    use swarm_client::image::docker_config::{DOCKER_HUB, DOCKER_HUB_KEY};
+
     use serde_json::json;
 
     use std::os::unix::fs::PermissionsExt;

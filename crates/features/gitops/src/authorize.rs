@@ -9,6 +9,8 @@ use swarm_control::operator::ownership::stack_name;
 use swarm_control::operator::{check_readable, restricted_client};
 use swarm_raft_store::View;
 
+use crate::registry_auth::RegistryLogins;
+
 /// Checks that `client` may make `stack` follow `spec`, and that the secrets exist.
 pub fn check_spec(
     client: Option<&ApiClient>,
@@ -30,6 +32,11 @@ pub fn check_spec(
                 "secret {name} belongs to another stack or to the system: use a secret of stack \
                  {stack} or of no stack"
             )));
+        }
+
+        if name == spec.registry_auth_secret {
+            RegistryLogins::from_secret(secret)
+                .map_err(|error| ApiError::Invalid(error.to_string()))?;
         }
     }
     Ok(())

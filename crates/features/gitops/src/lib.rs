@@ -18,6 +18,7 @@ mod follow;
 mod metrics;
 mod plan;
 mod problems;
+mod registry_auth;
 mod rpc;
 mod schedule;
 mod source;

@@ -20,6 +20,7 @@ use tonic::Code;
 
 use crate::ClientFactory;
 use crate::plan::{self, Step};
+use crate::registry_auth::{InvalidRegistryAuth, RegistryLogins};
 use crate::source::StackSource;
 use crate::target::Target;
 
@@ -37,6 +38,8 @@ enum Failure {
     Source(#[from] SourceError),
     #[error(transparent)]
     Deploy(#[from] DeployError),
+    #[error(transparent)]
+    RegistryAuth(#[from] InvalidRegistryAuth),
     #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
     BuildTimeout,
     /// A call that reads or records the status of the stack failed.
@@ -58,7 +61,8 @@ impl Failure {
             }
             Self::Deploy(error) => error.is_transient(),
             Self::BuildTimeout => false,
-            Self::Status(_) => true,
+            // The commit is deployed once the secret has been corrected.
+            Self::RegistryAuth(_) | Self::Status(_) => true,
         }
     }
 }
@@ -211,7 +215,11 @@ impl Run<'_> {
             }
         }
 
+        let logins = self.target.registry_auth.as_ref().map(RegistryLogins::from_secret);
+        let logins = logins.transpose()?.unwrap_or_default();
+
         let mut pipeline = Pipeline::new(&self.client);
+        pipeline.frontend = &logins;
         let mut _build_slot = None;
         if !stack.builds.is_empty() {
             _build_slot = Some(build_slots.acquire().await);
@@ -231,6 +239,8 @@ impl Run<'_> {
         let mut prepared = timeout(BUILD_TIMEOUT, pipeline.prepare(request))
             .await
             .map_err(|_| Failure::BuildTimeout)??;
+
+        logins.add_to(prepared.request.spec.get_or_insert_default());
 
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });

@@ -14,6 +14,7 @@ pub struct Target {
     pub spec: FollowSpec,
     pub status: FollowStatus,
     pub credentials: Option<Secret>,
+    pub registry_auth: Option<Secret>,
 }
 
 impl Target {
@@ -27,6 +28,7 @@ impl Target {
             spec: follow.spec.clone()?,
             status: follow.status.clone().unwrap_or_default(),
             credentials: credentials(view, &follow).cloned(),
+            registry_auth: secret(view, &follow.spec.as_ref()?.registry_auth_secret).cloned(),
             follow,
         })
     }
@@ -61,6 +63,9 @@ pub fn active_follow(stack: &Stack) -> Option<&StackFollow> {
 }
 
 fn credentials<'v>(view: &'v View, follow: &StackFollow) -> Option<&'v Secret> {
-    let name = &follow.spec.as_ref()?.credentials_secret;
+    secret(view, &follow.spec.as_ref()?.credentials_secret)
+}
+
+fn secret<'v>(view: &'v View, name: &str) -> Option<&'v Secret> {
     if name.is_empty() { None } else { view.by_name::<Secret>(name) }
 }

@@ -57,8 +57,12 @@ pub struct OmittedPath {
 
 impl std::fmt::Display for OmittedPath {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let kind = if self.is_submodule { "a submodule" } else { "a Git LFS file" };
-        write!(f, "{} is {kind}, which is not fetched", self.path.display())
+        let path = self.path.display();
+        if self.is_submodule {
+            write!(f, "{path} is a submodule that is unavailable or on another server")
+        } else {
+            write!(f, "{path} is a Git LFS file, which is not fetched")
+        }
     }
 }
 

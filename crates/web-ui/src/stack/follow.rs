@@ -48,10 +48,12 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
     let variables: Vec<String> =
         spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
+    let registry_hint = "For private images: the name of a secret with a Docker config.json.";
     let images_hint = "Restricted repositories that the stack may use, one pattern per line.";
     html! {
         (lines("variables", "Variables", &variables.join("\n"), "One NAME=VALUE per line."))
         (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))
+        (input("registry_auth", "Registry secret", &spec.registry_auth_secret, registry_hint))
         (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
         (lines("known_hosts", "SSH host keys", &spec.known_hosts, "The output of ssh-keyscan."))
         (lines("ca", "CA certificates", &spec.ca_pem, "For a private CA, in PEM format."))
@@ -109,6 +111,7 @@ pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormErro
         known_hosts: fields.trimmed("known_hosts").replace('\r', ""),
         ca_pem: fields.trimmed("ca").replace('\r', ""),
         webhook_secret: fields.trimmed("webhook").to_owned(),
+        registry_auth_secret: fields.trimmed("registry_auth").to_owned(),
         repair_drift: !fields.trimmed("repair").is_empty(),
         prune: !fields.trimmed("prune").is_empty(),
         grants: fields.all("grant").map(parse_grant).collect::<Result<_, _>>()?,

@@ -141,3 +141,34 @@ async fn converts_files_in_memory_without_host_access() {
         assert!(!error.is_transient() && error.message.starts_with("compose.yaml:"), "{error}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs root, git"]
+async fn read_only_file_of_a_submodule_becomes_a_config() {
+    // The submodule is an earlier commit of the same repository, and thus on the same server.
+    let origin = Origin::new();
+    let library = origin.commit(&[("site.conf", "listen 80;")]);
+    let url = origin.server.url("public");
+    let modules = format!("[submodule \"lib\"]\npath = vendor/lib\nurl = {url}\n");
+    let mounting = |mount: &str| format!("services: {{web: {{image: i, volumes: ['{mount}']}}}}");
+    std::fs::create_dir_all(origin.path().join("vendor/lib")).unwrap();
+    origin.git(&format!("update-index --add --cacheinfo 160000,{library},vendor/lib"));
+    let compose = mounting("./vendor/lib/site.conf:/etc/site.conf:ro");
+    origin.commit(&[(".gitmodules", &modules), ("compose.yaml", &compose)]);
+
+    let stack = origin.load().await.unwrap().0.spec;
+    assert_eq!(stack.configs[0].spec.as_ref().unwrap().data, b"listen 80;");
+    let container = stack.services[0].spec.as_ref().unwrap().container().unwrap();
+    assert!(container.mounts.is_empty());
+    assert_eq!(container.configs[0].file.as_ref().unwrap().name, "/etc/site.conf");
+
+    for (mount, expected) in [
+        ("./site.conf:/a", "must be absolute"),
+        ("./vendor:/a:ro", "found a directory"),
+        ("../../etc/passwd:/a:ro", "outside the checkout"),
+    ] {
+        origin.commit(&[("compose.yaml", &mounting(mount))]);
+        let message = rejection(&origin).await;
+        assert!(message.contains(expected), "{message}");
+    }
+}

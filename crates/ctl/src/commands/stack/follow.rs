@@ -34,6 +34,9 @@ pub struct FollowFlags {
     /// Secret with an access token, USER:PASSWORD or an SSH private key
     #[arg(long, value_name = "SECRET")]
     credentials: Option<String>,
+    /// Secret with the credentials of private registries, in the format of Docker's config.json
+    #[arg(long, value_name = "SECRET")]
+    registry_auth: Option<String>,
     /// File with the host keys of the SSH server, as printed by ssh-keyscan
     #[arg(long, value_name = "FILE")]
     known_hosts: Option<String>,
@@ -88,6 +91,7 @@ impl FollowFlags {
             known_hosts: read_text(self.known_hosts).await?,
             ca_pem: read_text(self.ca).await?,
             webhook_secret: self.webhook_secret.unwrap_or_default(),
+            registry_auth_secret: self.registry_auth.unwrap_or_default(),
             repair_drift: self.repair_drift,
             prune: self.prune,
             grants: self.allow.into_iter().map(Into::into).collect(),

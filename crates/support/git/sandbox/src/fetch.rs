@@ -14,6 +14,7 @@ use swarm_git::{ErrorKind, Repository, SourceError, is_commit_id};
 
 use crate::confinement::{self, TREE_DIR, WORK_DIR};
 use crate::git::{GIT_DIR, Git, HOME};
+use crate::submodule::{MAX_SUBMODULES, Module};
 use crate::{http, ssh};
 
 /// Subcommand of the child process.
@@ -133,6 +134,7 @@ impl<'a> Remote<'a> {
         fs::create_dir(TREE_DIR).map_err(checkout_error)?;
         let peeled = format!("{commit}^{{commit}}");
         self.run_in_tree(&["read-tree", "--reset", "-u", &peeled])?;
+        self.check_out_submodules(&commit)?;
         let omitted = self.remove_placeholders()?;
 
         // Leave only the files of the commit. `HOME` contains the credentials.
@@ -162,6 +164,30 @@ impl<'a> Remote<'a> {
                 Err(SourceError::new(error.kind, format!("{name} no longer points to {commit}")))
             }
         }
+    }
+
+    /// Replaces the placeholders of submodules with their files. One that cannot be fetched keeps
+    /// its placeholder, which is an error only if the stack needs it.
+    fn check_out_submodules(&self, commit: &str) -> Result<(), SourceError> {
+        let address = self.url.address.clone();
+        let root = Module { prefix: String::new(), commit: commit.to_owned(), address };
+
+        let mut pending = root.submodules(&self.git);
+        for _ in 0..MAX_SUBMODULES {
+            let Some(module) = pending.pop() else { break };
+            let fetch =
+                ["fetch", "-q", "--depth=1", "--no-tags", "--", &module.address, &module.commit];
+            if self.git.run(&fetch, ErrorKind::Unavailable).is_err() {
+                continue;
+            }
+
+            let path = module.prefix.trim_end_matches('/');
+            self.run_in_tree(&["update-index", "--force-remove", "--", path])?;
+            let prefix = format!("--prefix={}", module.prefix);
+            self.run_in_tree(&["read-tree", "-u", &prefix, &module.commit])?;
+            pending.extend(module.submodules(&self.git));
+        }
+        Ok(())
     }
 
     fn fetch_shallow(&self, commit_or_ref: &str) -> Result<(), SourceError> {

@@ -12,3 +12,4 @@ pub mod fetch;
 mod git;
 mod http;
 mod ssh;
+mod submodule;

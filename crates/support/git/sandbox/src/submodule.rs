@@ -1,0 +1,103 @@
+//! Reads the submodules of a commit, and selects those that may be fetched.
+//!
+//! The credentials and trusted keys of a stack belong to one server, and a repository must not make
+//! a manager contact others. Only submodules on the same server are therefore fetched.
+
+use swarm_api::gitops::url::GitUrl;
+use swarm_git::ErrorKind;
+
+use crate::git::Git;
+
+/// Maximum number of submodules in a checkout, including nested ones.
+pub const MAX_SUBMODULES: usize = 32;
+
+/// A repository at one commit, and its place in the checkout.
+pub struct Module {
+    /// Empty for the main repository. Otherwise it ends with a slash.
+    pub prefix: String,
+    pub commit: String,
+    pub address: String,
+}
+
+impl Module {
+    /// Returns the submodules of this fetched commit that are on the same server.
+    pub fn submodules(&self, git: &Git) -> Vec<Module> {
+        let blob = format!("--blob={}:.gitmodules", self.commit);
+        // The command fails if the commit has no such file.
+        let listed = git.run(&["config", "-z", &blob, "--list"], ErrorKind::InvalidContent);
+        let listed = String::from_utf8(listed.unwrap_or_default()).unwrap_or_default();
+        let settings: Vec<_> = listed.split('\0').filter_map(|line| line.split_once('\n')).collect();
+
+        let declared = settings.iter().filter_map(|(key, path)| {
+            let url_key = format!("{}.url", key.strip_suffix(".path")?);
+            let (_, url) = settings.iter().find(|(other, _)| *other == url_key)?;
+            Some((*path, *url))
+        });
+        declared.take(MAX_SUBMODULES).filter_map(|(path, url)| self.submodule(git, path, url)).collect()
+    }
+
+    fn submodule(&self, git: &Git, path: &str, url: &str) -> Option<Module> {
+        let address = resolve_url(&self.address, url)?;
+
+        // The tree, whose paths Git has verified, decides what is a submodule.
+        let args = ["--literal-pathspecs", "ls-tree", "-z", &self.commit, "--", path];
+        let listed = String::from_utf8(git.run(&args, ErrorKind::InvalidContent).ok()?).ok()?;
+        let (commit, actual_path) = listed.strip_prefix("160000 commit ")?.split_once('\t')?;
+        let actual_path = actual_path.strip_suffix('\0').filter(|actual| *actual == path)?;
+
+        let prefix = format!("{}{actual_path}/", self.prefix);
+        Some(Module { prefix, commit: commit.to_owned(), address })
+    }
+}
+
+/// Returns the address of a submodule of the repository at `parent`, unless it is on another server.
+fn resolve_url(parent: &str, url: &str) -> Option<String> {
+    let (server, parent_path) = split_server(parent)?;
+
+    let mut absolute = url.to_owned();
+    if url.starts_with("./") || url.starts_with("../") {
+        let mut parts: Vec<&str> = parent_path.trim_end_matches('/').split('/').collect();
+        for part in url.split('/').filter(|part| !matches!(*part, "" | ".")) {
+            if part == ".." {
+                parts.pop()?;
+            } else {
+                parts.push(part);
+            }
+        }
+        absolute = format!("{server}{}", parts.join("/"));
+    }
+
+    let address = GitUrl::parse(&absolute).ok()?.address;
+    let (other_server, _) = split_server(&address)?;
+    (other_server == server).then(|| address.clone())
+}
+
+/// Splits an address after the separator that precedes its path.
+fn split_server(address: &str) -> Option<(&str, &str)> {
+    let (_, path) = match address.split_once("://") {
+        Some((_, rest)) => rest.split_once('/')?,
+        None => address.split_once(':')?,
+    };
+    Some(address.split_at(address.len() - path.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resolves_only_addresses_on_the_same_server() {
+        let https = "https://git.example/team/app.git";
+        for (parent, url, expected) in [
+            (https, "../lib.git", Some("https://git.example/team/lib.git")),
+            (https, "https://git.example/lib", Some("https://git.example/lib")),
+            ("git@git.example:team/app", "../../x/lib", Some("git@git.example:x/lib")),
+            (https, "../../../evil.example/lib", None),
+            (https, "https://git.example.evil/lib", None),
+            (https, "http://git.example/lib", None),
+            (https, "/etc", None),
+        ] {
+            assert_eq!(resolve_url(parent, url).as_deref(), expected, "{url}");
+        }
+    }
+}
