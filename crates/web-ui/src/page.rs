@@ -75,6 +75,13 @@ pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent
                 @if *view == View::Volumes { (list_filter()) }
             }
         }
+        @match view {
+            View::Map => { div.overview-panels data-load="/panel/attention" data-interval="10" {} },
+            View::Stack(name) | View::Service(name) => {
+                div data-load={ "/panel/problems/" (name) } data-interval="10" {}
+            },
+            _ => {},
+        }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
         }

@@ -75,19 +75,28 @@ pub async fn versions(
     permissions: &Permissions,
 ) -> Result<Markup, CallError> {
     let request = GetServiceRequest { service: name.clone() };
-    let service = call!(client, get_service, request)?.service.unwrap_or_default();
+    let response = call!(client, get_service, request)?;
+    let service = response.service.unwrap_or_default();
     let versions = service_versions(&service);
+    let current = response.outcome.as_ref();
 
     Ok(html! {
         table data-target=(name) {
             thead { tr {
-                th.num { "Version" } th { "Since" } th { "Image" } th { "Changed" } td {}
+                th.num { "Version" } th { "Since" } th { "Image" } th { "Result" }
+                th { "Changed" } td {}
             } }
             tbody { @for (index, version) in versions.iter().enumerate() {
                 tr {
                     td.num { (version.number) }
                     td.timestamp { (format::time_element(version.active_since.as_ref())) }
                     td.image { (image_name(version.spec)) }
+                    td {
+                        @if let Some(outcome) = service.outcome_of(version.number, current) {
+                            (format::result_badge(outcome.result()))
+                            @if !outcome.reason.is_empty() { p.hint { (outcome.reason) } }
+                        }
+                    }
                     td { (version.changed.join(", ")) }
                     td { @if index == 0 {
                         span.muted { "current" }

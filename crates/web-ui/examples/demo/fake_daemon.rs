@@ -58,7 +58,7 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
                 state.services.iter().find(|s| s.id == reference || s.spec_name() == reference);
             match service {
                 Some(service) => {
-                    unary(GetServiceResponse { service: Some(service.clone()), counts: None })
+                    unary(GetServiceResponse { service: Some(service.clone()), ..Default::default() })
                 }
                 None => Status::not_found(format!("service {reference} not found")).into_http(),
             }
@@ -73,6 +73,8 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
         "Audit/ListAuditEvents" => {
             unary(ListAuditEventsResponse { events: state.audit_events(), ..Default::default() })
         }
+        "Problems/ListProblems" => unary(swarm_rpc::ListProblemsResponse::default()),
+        "Stacks/ListStacks" => unary(swarm_rpc::ListStacksResponse::default()),
         "Watch/Watch" => streaming(cluster.watch()),
         "Logs/SubscribeLogs" => {
             drop(state);

@@ -5,6 +5,7 @@
 //! page key and is requested from the managers or nodes as the user.
 
 mod api_client;
+mod attention;
 mod backup;
 mod certificate;
 mod container;
@@ -70,6 +71,8 @@ fn panels() -> Router<Server> {
         .route("/panel/vulnerabilities/{name}", get(vulnerability::of_service))
         .route("/panel/trust", get(trust::policy))
         .route("/panel/trust/violations", get(trust::violations))
+        .route("/panel/attention", get(attention::overview))
+        .route("/panel/problems/{name}", get(attention::of_object))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
         .route("/panel/nodes/search", get(search::node_objects))

@@ -1,7 +1,7 @@
 //! The revisions of a stack, their changes, and the preview of a rollback.
 
 use maud::{Markup, html};
-use swarm_api::StackRevision;
+use swarm_api::{StackRevision, duration};
 use swarm_api::gitops::short_commit;
 use swarm_client::stack::StackChange;
 use swarm_client::{CallError, Client, call};
@@ -9,7 +9,7 @@ use swarm_rpc::{DiffStackRequest, GetStackResponse, RollbackStackRequest};
 
 use super::source::missing_reason;
 use super::{Section, get, latest_revision, plan, source_diff};
-use crate::view::format::time_element;
+use crate::view::format::{result_badge, time_element};
 
 /// Renders the revisions, newest first.
 pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
@@ -33,8 +33,8 @@ pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
         }
         table {
             thead { tr {
-                th { "Revision" } th { "Age" } th { "Author" } th { "Action" } th { "Changed" }
-                td {}
+                th { "Revision" } th { "Age" } th { "Author" } th { "Action" } th { "Result" }
+                th { "Changed" } td {}
             } }
             tbody { @for revision in stack.revisions.iter().rev() {
                 @let is_latest = revision.number == latest;
@@ -58,6 +58,11 @@ fn row(name: &str, revision: &StackRevision, is_latest: bool, may_restore: bool)
             td {
                 (revision.action)
                 @if !revision.commit.is_empty() { " " code { (short_commit(&revision.commit)) } }
+            }
+            td {
+                (result_badge(revision.result()))
+                @if let Some(time) = revision.duration() { " " span.muted { (duration::format(time)) } }
+                @if !revision.reason().is_empty() { p.hint { (revision.reason()) } }
             }
             td.image { (revision.changed) }
             td.links {

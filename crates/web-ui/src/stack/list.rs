@@ -8,7 +8,7 @@ use swarm_api::gitops::short_commit;
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{ListStacksRequest, StackSummary};
 
-use super::summary::health_badge;
+use super::summary::{failure_badge, health_badge};
 use super::{REFRESH_SECONDS, git};
 use crate::cache::ClusterCache;
 use crate::cluster::ClusterState;
@@ -81,7 +81,7 @@ fn row(stack: &StackSummary, health: &StackHealth) -> Markup {
     html! {
         tr #{ "stack-" (stack.name) } {
             th scope="row" { a href={ "/stack/" (stack.name) } { (stack.name) } }
-            td { (health_badge(health.health)) }
+            td { (health_badge(health.health)) (failure_badge(stack.latest.as_ref())) }
             td.num data-label="Services" { (stack.services) }
             td.num data-label="Tasks" { (health.running) "/" (health.desired) }
             td.num data-label="Revision" {

@@ -1,7 +1,7 @@
 //! The status line and the objects of one stack.
 
 use maud::{Markup, html};
-use swarm_api::Service;
+use swarm_api::{Service, StackRevision};
 use swarm_rpc::GetStackResponse;
 
 use super::{Section, git, latest_revision};
@@ -19,6 +19,16 @@ pub fn health_badge(health: Health) -> Markup {
         Health::Degraded => ("danger", "degraded"),
     };
     html! { span.badge.(class) { (label) } }
+}
+
+/// Renders the result of the latest revision if it has failed. The stack may still be healthy,
+/// because it was rolled back.
+pub fn failure_badge(latest: Option<&StackRevision>) -> Markup {
+    html! {
+        @if let Some(revision) = latest.filter(|revision| revision.result().is_failure()) {
+            " " span.badge.danger { "deployment " (revision.result().as_str()) }
+        }
+    }
 }
 
 /// Renders the status and the actions that appear next to the title on every tab.
@@ -39,7 +49,7 @@ pub fn status(
 
     html! {
         p {
-            (health_badge(health.health))
+            (health_badge(health.health)) (failure_badge(stack.revisions.last()))
             @if let Some(follow) = &stack.follow { " " (git::badges(follow, stack.drifted)) }
             @if stack.modified && !stack.drifted { " " span.badge.warning { "modified" } }
             @if revision > 0 { " " span.muted { "revision " (revision) } }

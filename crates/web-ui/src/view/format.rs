@@ -89,6 +89,20 @@ pub fn pluralize(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
+/// Renders the result of a revision, or nothing if none was recorded.
+pub fn result_badge(result: swarm_api::DeployResult) -> Markup {
+    use swarm_api::DeployResult;
+
+    let class = match result {
+        DeployResult::Unknown => return html! {},
+        DeployResult::Deploying => "info",
+        DeployResult::Succeeded => "success",
+        DeployResult::Failed | DeployResult::RolledBack => "danger",
+        DeployResult::Superseded => "muted",
+    };
+    html! { span.badge.(class) { (result.as_str()) } }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Service page: tasks, volumes and actions. Revisions and settings are separate panels.
 
 use maud::{Markup, html};
-use swarm_api::Service;
+use swarm_api::{Service, slot};
 use swarm_api::service_spec::Mode;
 use swarm_docker_types::display::{ports, without_digest};
 
@@ -32,7 +32,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
                 b.num { (replica_count(&status)) }
                     " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
-            (render_properties(service))
+            (render_properties(service, slot::restart_count(tasks.iter().copied())))
             (action_buttons(service, permissions))
         }
     };
@@ -49,7 +49,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
     }
 }
 
-fn render_properties(service: &Service) -> Markup {
+fn render_properties(service: &Service, restarts: u64) -> Markup {
     let image = service
         .spec
         .as_ref()
@@ -64,6 +64,7 @@ fn render_properties(service: &Service) -> Markup {
         dl.properties {
             div { dt { "Image" } dd { (without_digest(image)) } }
             @if !ports.is_empty() { div { dt { "Ports" } dd { (ports) } } }
+            @if restarts > 0 { div { dt { "Restarts" } dd { (restarts) } } }
             @if !stack.is_empty() {
                 div { dt { "Stack" } dd { a href={ "/stack/" (stack) } { (stack) } } }
             }

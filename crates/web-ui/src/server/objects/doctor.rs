@@ -66,7 +66,7 @@ fn findings(title: &str, items: &[String]) -> Markup {
 fn render_problem(place: &str, problem: &Problem) -> Markup {
     html! {
         li.problem {
-            p { b { (problem.subject()) } " " span.badge.muted { (place) } }
+            p { b { (super::attention::subject(problem)) } " " span.badge.muted { (place) } }
             p.muted {
                 (problem.severity().name()) " " code { (problem.code) }
                 @if let Some(time) = &problem.started_at { ", began " (ago(Some(time))) }
