@@ -45,13 +45,13 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     // No process listens on the target port.
     cluster.create_idle("deaf", "--publish 8098:80 --network net");
     cluster.wait_running("m1", "deaf", 1);
-    wait_for_problem(&cluster, "m1", &["published port", ":8098 of", "service deaf", "port 80"]);
+    wait_for_problem(&cluster, "m1", &["service deaf: deaf.1 does not listen on port 80 "]);
     cluster.shell("m1", "swarmctl service rm deaf").ok();
     cluster.create_idle("homeless", "--constraint node.labels.disk==ssd");
     wait_for_problem(
         &cluster,
         "m1",
-        &["service homeless: 0 of 1 tasks running", "service ps homeless"],
+        &["service homeless: 0 of 1 tasks running", "explain homeless"],
     );
     cluster.shell("m1", "swarmctl service rm homeless").ok();
     cluster.lab().disconnect("w1").unwrap();

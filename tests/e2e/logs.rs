@@ -67,7 +67,7 @@ fn logs_support_tail_timestamps_and_follow_across_nodes() {
 
 #[test]
 #[ignore = "needs root"]
-fn logs_are_complete_sorted_and_omit_replaced_tasks() {
+fn logs_are_complete_sorted_and_include_replaced_tasks() {
     const LINE_LENGTH: usize = 40_000;
     let cluster = Cluster::with_busybox(1, 1);
     let script = format!(
@@ -89,9 +89,9 @@ fn logs_are_complete_sorted_and_omit_replaced_tasks() {
     assert_eq!(long_line_count, 2, "expected one long line per task");
     cluster.shell("m1", "swarmctl service update --force --update-monitor 1ms s").ok();
     eventually("the new tasks have logged all lines", || match logs("--tail 1") {
-        lines if lines.len() == 2 && lines.iter().all(|line| line.starts_with("sent by")) => Ok(()),
+        lines if lines.len() == 4 && lines.iter().all(|line| line.starts_with("sent by")) => Ok(()),
         lines => Err(format!("{lines:.80?}")),
     });
-    let all = logs("--all --timestamps --tail 1");
+    let all = logs("--timestamps --tail 1");
     assert!(all.len() == 4 && all.is_sorted(), "{all:?}");
 }

@@ -38,7 +38,7 @@ fn dry_run_predicts_placement_without_side_effects() {
     let unknown = cluster.shell("m1", "swarmctl explain nobody");
     assert_eq!(
         (unknown.code, unknown.stderr.as_str()),
-        (Some(1), "error: no such task or service: nobody\n")
+        (Some(1), "error: no such task, service or stack: nobody\n")
     );
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::time::UnixTime;
-use crate::{DeployResult, DeployOutcome, Service, StackRevision};
+use crate::{DeployOutcome, DeployResult, Service, StackRevision};
 
 impl DeployResult {
     /// Returns the user-facing name, which is empty if no outcome was recorded.

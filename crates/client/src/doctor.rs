@@ -16,6 +16,9 @@ use crate::{Client, call};
 
 /// Longer than the leader waits for its probes.
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);
+/// The code of a task that does not listen, and those of the probes that fail because of it.
+const PORT_CLOSED: &str = "port-closed";
+const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
 const NO_LEADER: &str = "service replica counts and other cluster state: requires a manager in a \
                          cluster with a leader";
 
@@ -64,7 +67,11 @@ impl Client {
     /// Returns the leader's list, or a problem that says why it is unknown.
     async fn problems_of_leader(&self) -> Vec<Problem> {
         let client = self.clone().with_attempt_timeout(LIST_TIMEOUT);
-        let result = call!(client, list_problems, ListProblemsRequest { probe: true });
+        let result = call!(
+            client,
+            list_problems,
+            ListProblemsRequest { probe: true, reference: String::new() }
+        );
 
         let mut report = Report::default();
         let (cause, remedy) = match result {
@@ -120,6 +127,16 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
         problems.push(problem);
     }
     report.problems = root_causes(problems);
+
+    // Every node finds a closed port by connecting to it, but only the leader knows the sockets.
+    for closed in report.problems.iter().filter(|problem| problem.code == PORT_CLOSED) {
+        for node in &mut report.nodes {
+            node.problems.retain(|problem| {
+                !PORT_PROBES.contains(&problem.code.as_str())
+                    || problem.subject() != closed.subject()
+            });
+        }
+    }
 }
 
 /// Returns one line for each service that fell back to the host user namespace, and each reason.

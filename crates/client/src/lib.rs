@@ -119,6 +119,7 @@ pub mod engine;
 mod error;
 pub mod frontend;
 pub mod image;
+pub mod log_tail;
 pub mod operation;
 pub mod rollout;
 pub mod ssh;

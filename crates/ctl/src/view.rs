@@ -4,6 +4,7 @@
 pub mod canary;
 pub mod dry_run;
 pub mod inspect;
+pub mod problems;
 pub mod progress;
 pub mod task_list;
 pub mod usage;

@@ -18,6 +18,8 @@ mod volume;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::SystemTime;
 
 use futures::future;
 use parking_lot::Mutex;
@@ -43,6 +45,8 @@ pub struct EventBus(Arc<Inner>);
 struct Inner {
     /// Recent events, oldest first.
     history: Mutex<VecDeque<Arc<Event>>>,
+    /// Time from which the history is complete, in nanoseconds since the Unix epoch.
+    complete_since: AtomicI64,
     sender: broadcast::Sender<Arc<Event>>,
 }
 
@@ -74,7 +78,8 @@ impl EventBus {
 
     fn new() -> Self {
         let sender = broadcast::Sender::new(CHANNEL_CAPACITY);
-        Self(Arc::new(Inner { history: Mutex::default(), sender }))
+        let complete_since = swarm_api::time::unix_nanos(SystemTime::now()).into();
+        Self(Arc::new(Inner { history: Mutex::default(), complete_since, sender }))
     }
 
     /// Returns the retained events and a receiver for all subsequent events.
@@ -82,6 +87,12 @@ impl EventBus {
         // Events are emitted under the same lock, so none are missed or duplicated.
         let history = self.0.history.lock();
         (history.iter().cloned().collect(), self.0.sender.subscribe())
+    }
+
+    /// Returns the time before which events are missing from the history, because they were dropped
+    /// or preceded the start of the daemon, in nanoseconds since the Unix epoch.
+    pub fn complete_since(&self) -> i64 {
+        self.0.complete_since.load(Ordering::Relaxed)
     }
 
     /// Returns the number of active subscribers.
@@ -93,8 +104,10 @@ impl EventBus {
     pub fn emit(&self, event: Event) {
         let event = Arc::new(event);
         let mut history = self.0.history.lock();
-        if history.len() == HISTORY_SIZE {
-            history.pop_front();
+        if history.len() == HISTORY_SIZE
+            && let Some(dropped) = history.pop_front()
+        {
+            self.0.complete_since.fetch_max(dropped.time_nano.saturating_add(1), Ordering::Relaxed);
         }
         history.push_back(event.clone());
 

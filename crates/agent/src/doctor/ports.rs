@@ -77,12 +77,7 @@ async fn check(assignments: &Assignments, local_id: &Id<Node>, local_address: &s
             "check that the tasks listen on port {target_port} on all addresses and that no \
              firewall blocks the port"
         );
-        report.add(
-            &PUBLISHED_PORT_UNREACHABLE,
-            Object::named("service", service),
-            cause,
-            remedy,
-        );
+        report.add(&PUBLISHED_PORT_UNREACHABLE, Object::named("service", service), cause, remedy);
     }
 
     report

@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_api::id::IdBuf;
-use swarm_api::{ContainerStatus, Network, NetworkAttachment, NodeDescription, PortConfig, Task, TaskObservations};
+use swarm_api::{
+    ContainerStatus, Network, NetworkAttachment, NodeDescription, PortConfig, Task,
+    TaskObservations,
+};
 use tokio::sync::watch;
 
 /// Exit status of a container.

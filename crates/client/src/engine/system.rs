@@ -2,7 +2,7 @@
 
 use futures::Stream;
 use hyper::Method;
-use swarm_docker_types::event::EventMessage;
+use swarm_docker_types::event::{COMPLETE_SINCE_HEADER, EventMessage};
 use swarm_docker_types::system::info::Info;
 use swarm_docker_types::system::{BuildPruneReport, DiskUsage, Version};
 
@@ -30,11 +30,16 @@ impl Engine {
         self.post(api_path(&["build", "prune"], &[]), &()).await
     }
 
-    /// Subscribes to events.
+    /// Subscribes to events. Also returns the time from which the node has all past events, in
+    /// nanoseconds since the Unix epoch, if it reports one.
     pub async fn events(
         &self,
         query: &Query<'_>,
-    ) -> Result<impl Stream<Item = Result<Document<EventMessage>>> + Unpin + use<>> {
-        Ok(read_json_lines(self.request(Method::GET, api_path(&["events"], query)).await?))
+    ) -> Result<(impl Stream<Item = Result<Document<EventMessage>>> + Unpin + use<>, Option<i64>)>
+    {
+        let response = self.request(Method::GET, api_path(&["events"], query)).await?;
+        let header = response.headers().get(COMPLETE_SINCE_HEADER);
+        let complete_since = header.and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok((read_json_lines(response), complete_since))
     }
 }

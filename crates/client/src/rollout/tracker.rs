@@ -66,6 +66,10 @@ impl Tracker {
     pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
         let Observation { service, rollout, tasks, volumes, .. } = *observation;
         if self.initial_task_ids.is_none() {
+            // A service that a deployment leaves unchanged may still show an earlier rollback. It
+            // has the requested spec, so that rollback is not a failure.
+            self.rollback_requested |=
+                !self.verify_stability && rollout.state() == State::RolledBack;
             self.initial_task_ids = Some(tasks.iter().map(|task| task.id.clone()).collect());
         }
 

@@ -30,6 +30,22 @@ pub const GROUPS: [(&str, &str); 8] = [
     ("Development Commands", "lab"),
 ];
 
+/// The commands of daily work, which the help lists first.
+const COMMON_COMMANDS: [&str; 12] = [
+    "stack deploy",
+    "stack ls",
+    "stack history",
+    "stack rollback",
+    "service ls",
+    "service ps",
+    "service logs",
+    "exec",
+    "doctor",
+    "explain",
+    "node ls",
+    "ui",
+];
+
 const FOOTER: &str = "See 'swarmctl COMMAND --help' to list a command's options.";
 
 /// Adds the grouped command list and the examples to the root command.
@@ -45,6 +61,7 @@ fn root_help_template(root: &Command) -> StyledStr {
 
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
 
+    text += &common_commands(root);
     for (heading, names) in GROUPS {
         text += &format!("{header}{heading}:{header:#}\n");
         for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
@@ -56,6 +73,20 @@ fn root_help_template(root: &Command) -> StyledStr {
     }
 
     format!("{text}{header}Options:{header:#}\n{{options}}{{after-help}}").into()
+}
+
+fn common_commands(root: &Command) -> String {
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
+    let width = COMMON_COMMANDS.iter().map(|path| path.len()).max().unwrap_or(0);
+
+    let mut text = format!("{header}Common Commands:{header:#}\n");
+    for path in COMMON_COMMANDS {
+        let command = path.split(' ').try_fold(root, |parent, name| parent.find_subcommand(name));
+        let about = command.map(summary).unwrap_or_default();
+        text += &format!("  {literal}{path:width$}{literal:#}  {about}\n");
+    }
+    text + "\n"
 }
 
 /// Returns the one-line description of a command.
@@ -99,6 +130,16 @@ mod tests {
         expected.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, expected);
+    }
+
+    #[test]
+    fn common_commands_exist() {
+        let root = Cli::definition();
+        for path in COMMON_COMMANDS {
+            let found =
+                path.split(' ').try_fold(&root, |parent, name| parent.find_subcommand(name));
+            assert!(found.is_some(), "{path}");
+        }
     }
 
     #[test]

@@ -49,11 +49,11 @@ pub enum ClusterCommand {
     Update(Box<update::UpdateFlags>),
     /// Display or rotate the root CA
     Ca(ca::CaFlags),
-    /// Run network diagnostics on all nodes and report problems
+    /// Show the problems of the cluster or of an application, with their remedies
     Doctor(doctor::DoctorFlags),
     /// Collect logs, state and kernel settings from the nodes into an archive
     SupportBundle(support_bundle::SupportBundleFlags),
-    /// Explain the placement of a task or service, node by node
+    /// Explain the state of a stack, service or task, and where it can run
     Explain(explain::ExplainFlags),
     /// Simulate the effect of a change on task placement
     #[command(subcommand)]

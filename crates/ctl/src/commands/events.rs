@@ -12,7 +12,7 @@ use swarm_spec::filter::{Filter, FilterSet};
 
 use crate::client::Client;
 use crate::input::filter::FilterKeys;
-use crate::input::time::to_docker_timestamp;
+use crate::input::time::{parse_since, to_docker_timestamp};
 use crate::output;
 use crate::output::template::{DataKind, Template};
 
@@ -93,7 +93,17 @@ impl EventsFlags {
         let query = [("filters", &*filters), ("since", &since), ("until", &until)];
 
         let engine = Engine::new(client, self.node.as_deref());
-        let mut events = engine.events(&query).await?;
+        let (mut events, complete_since) = engine.events(&query).await?;
+        if let (Some(requested), Some(complete_since)) = (&self.since, complete_since)
+            && swarm_api::time::to_nanos(&parse_since(requested, now)?) < complete_since
+        {
+            let time = rfc3339(Some(&swarm_api::time::from_nanos(complete_since)));
+            output::diagnostic(format_args!(
+                "warning: events before {time} are missing: a node keeps only its most recent \
+                 events, and none from before its start"
+            ));
+        }
+
         while let Some(event) = events.try_next().await? {
             match &format {
                 EventFormat::Plain => output::line(format_event(&event))?,

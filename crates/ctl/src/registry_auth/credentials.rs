@@ -88,8 +88,9 @@ impl CredentialStore {
             return get_from_helper(&helper, registry);
         }
 
-        find_auth(&self.config, registry)
-            .with_context(|| format!("invalid credentials for {registry} in {}", self.path.display()))
+        find_auth(&self.config, registry).with_context(|| {
+            format!("invalid credentials for {registry} in {}", self.path.display())
+        })
     }
 
     /// Stores the credentials and returns their location.

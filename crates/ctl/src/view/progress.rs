@@ -7,11 +7,19 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
 use swarm_client::rollout::{Deadline, Rollout, Status, WaitError, WaitTarget, Waiter};
+use swarm_rpc::ListProblemsRequest;
+use tokio::time::timeout;
 
 use self::screen::{Screen, ServiceView};
-use crate::client::Client;
+use super::problems::LogTails;
+use crate::client::{Client, call};
 use crate::error::{interrupted, join_errors};
 use crate::output;
+
+/// Maximum number of failed services whose log lines and remedies are printed.
+const MAX_EXPLAINED: usize = 5;
+/// Timeout for the problems of a failed service.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The `--timeout` option shared by all commands that wait for convergence.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq)]
@@ -80,13 +88,13 @@ async fn track_until_final(
     loop {
         match waiter.advance().await {
             Ok(true) => {}
-            Ok(false) => return report_results(waiter.rollouts(), options.quiet),
+            Ok(false) => return report_results(client, waiter.rollouts(), options.quiet).await,
             Err(WaitError::Call(error)) => {
                 let context =
                     "failed to track progress (the operation continues in the background)";
                 return Err(client.convert_error(error).context(context));
             }
-            Err(error) => return Err(timeout_error(waiter.rollouts(), &error)),
+            Err(error) => return Err(timeout_error(client, waiter.rollouts(), &error).await),
         }
 
         let views: Vec<_> = waiter
@@ -98,43 +106,65 @@ async fn track_until_final(
     }
 }
 
-fn timeout_error(tracked: &[Rollout], summary: &WaitError) -> Error {
+async fn timeout_error(client: &Client, tracked: &[Rollout], summary: &WaitError) -> Error {
     let mut errors = Vec::new();
     for entry in tracked {
-        let name = &entry.target.name;
-        match &entry.progress.status {
-            Status::Done => {}
-            Status::Failed(reason) => errors.push(format!("{name}: {reason}")),
+        let reason = match &entry.progress.status {
+            Status::Done => continue,
+            Status::Failed(reason) => reason.clone(),
             Status::InProgress | Status::Stabilizing { .. } => {
                 let reasons = entry.progress.reasons_suffix();
                 let (done, desired) = entry.progress.done_and_desired;
-                errors.push(format!("{name}: {done} out of {desired} tasks running{reasons}"));
+                format!("{done} out of {desired} tasks running{reasons}")
             }
-        }
+        };
+        let details = failure_details(client, &entry.target, errors.len()).await;
+        errors.push(format!("{}: {reason}{details}", entry.target.name));
     }
     anyhow!("{summary} (the operation continues in the background):\n{}", errors.join("\n"))
 }
 
 /// Returns the errors of the failed services. If a single service was tracked and it succeeded,
 /// prints a confirmation.
-fn report_results(tracked: &[Rollout], quiet: bool) -> Result<()> {
-    if let [only] = tracked {
-        match &only.progress.status {
-            Status::Failed(reason) => return Err(anyhow!("{reason}")),
-            _ if quiet => {}
-            _ if only.progress.is_job => output::line("job complete")?,
-            _ => {
-                output::line(format_args!("verify: Service {} converged", only.target.service_id))?
-            }
-        }
-        return Ok(());
-    }
-
+async fn report_results(client: &Client, tracked: &[Rollout], quiet: bool) -> Result<()> {
     let mut errors = Vec::new();
     for entry in tracked {
-        if let Status::Failed(reason) = &entry.progress.status {
-            errors.push(anyhow!("{}: {reason}", entry.target.name));
-        }
+        let Status::Failed(reason) = &entry.progress.status else { continue };
+        let name = &entry.target.name;
+        let is_named = tracked.len() == 1 || reason.starts_with(&format!("{name}."));
+        let prefix = if is_named { String::new() } else { format!("{name}: ") };
+
+        let details = failure_details(client, &entry.target, errors.len()).await;
+        errors.push(anyhow!("{prefix}{reason}{details}"));
     }
-    join_errors(errors)
+    join_errors(errors)?;
+
+    match tracked {
+        [only] if !quiet && only.progress.is_job => output::line("job complete")?,
+        [only] if !quiet => {
+            output::line(format_args!("verify: Service {} converged", only.target.service_id))?
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Returns the last log lines and the remedy that follow the error of a service, which has
+/// `preceding` errors before it. The error is more important, so it never waits long for them.
+async fn failure_details(client: &Client, target: &WaitTarget, preceding: usize) -> String {
+    if preceding >= MAX_EXPLAINED {
+        return String::new();
+    }
+
+    let request = ListProblemsRequest { probe: false, reference: target.service_id.clone() };
+    let listing = timeout(DETAILS_TIMEOUT, async { call!(client, list_problems, request) });
+    let Ok(Ok(response)) = listing.await else { return String::new() };
+
+    let mut problems = response.problems;
+    problems.retain(|problem| problem.object_id() == target.service_id);
+    problems.retain(|problem| !problem.task_id.is_empty());
+    problems.truncate(1);
+
+    let tails = LogTails::read(client, &problems).await;
+    problems.iter().map(|problem| format!("\n{}", tails.format_details(problem))).collect()
 }

@@ -101,7 +101,10 @@ pub async fn print_tasks(
 
     let matching: Vec<Task> =
         tasks.into_iter().filter(|task| table.matches_filters(task, &filters)).collect();
-    let notes = swarm_client::doctor::userns_fallback_notes(&matching);
+    let mut notes = swarm_client::doctor::userns_fallback_notes(&matching);
+    if !flags.no_trunc {
+        notes.extend(truncated_errors(&matching));
+    }
     Listing { columns: COLUMNS, rows: table.rows(matching), quiet_field: "ID" }
         .print(&flags.list)?;
 
@@ -111,6 +114,17 @@ pub async fn print_tasks(
         }
     }
     Ok(())
+}
+
+/// Returns the complete error of the task of each service that has failed last, if the table cuts
+/// it. The column has Docker's width, which is too narrow for most causes.
+fn truncated_errors(tasks: &[Task]) -> Vec<String> {
+    let mut failed: Vec<&Task> = tasks.iter().filter(|task| task.has_failed()).collect();
+    failed.sort_by(|a, b| a.service_id.cmp(&b.service_id).then_with(|| newest_first(a, b)));
+    failed.dedup_by(|a, b| a.service_id == b.service_id);
+
+    failed.retain(|task| task.status_reason().chars().count() > ERROR_WIDTH);
+    failed.into_iter().map(Task::describe_failure).collect()
 }
 
 /// Returns a map from node ID to hostname.
@@ -184,6 +198,7 @@ impl TaskTable<'_> {
             .set("DesiredState", capitalize(state(task.desired_state())))
             .set("CurrentState", format!("{} {since}", capitalize(state(status.state()))))
             .set("Error", format_error_cell(&waiting_reason(task, self.now), no_trunc))
+            .set("Restarts", task.restart_count)
             .set("Ports", host_ports(task))
             .set("UsernsMode", userns)
             .set("UsernsFallback", task.userns_fallback().unwrap_or_default())

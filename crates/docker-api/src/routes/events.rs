@@ -59,6 +59,7 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     }
 
     let (mut past, receiver) = api.events().subscribe();
+    let complete_since = api.events().complete_since();
     match (since, until) {
         (Some(since), _) => past.retain(|event| event.time_nano >= since),
         (None, Some(_)) => {}
@@ -79,7 +80,8 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     });
 
     let lines = events.map(|event| json_line(&event.to_message(), "\n"));
-    Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(lines)).into_response())
+    let history = [(swarm_docker_types::event::COMPLETE_SINCE_HEADER, complete_since.to_string())];
+    Ok(([(CONTENT_TYPE, "application/json")], history, api.stream_body(lines)).into_response())
 }
 
 /// Streams live events. As in Docker, a slow client misses events but remains connected.

@@ -57,9 +57,10 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
             let service =
                 state.services.iter().find(|s| s.id == reference || s.spec_name() == reference);
             match service {
-                Some(service) => {
-                    unary(GetServiceResponse { service: Some(service.clone()), ..Default::default() })
-                }
+                Some(service) => unary(GetServiceResponse {
+                    service: Some(service.clone()),
+                    ..Default::default()
+                }),
                 None => Status::not_found(format!("service {reference} not found")).into_http(),
             }
         }

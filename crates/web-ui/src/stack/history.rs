@@ -1,8 +1,8 @@
 //! The revisions of a stack, their changes, and the preview of a rollback.
 
 use maud::{Markup, html};
-use swarm_api::{StackRevision, duration};
 use swarm_api::gitops::short_commit;
+use swarm_api::{StackRevision, duration};
 use swarm_client::stack::StackChange;
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{DiffStackRequest, GetStackResponse, RollbackStackRequest};

@@ -1,8 +1,8 @@
 //! Service page: tasks, volumes and actions. Revisions and settings are separate panels.
 
 use maud::{Markup, html};
-use swarm_api::{Service, slot};
 use swarm_api::service_spec::Mode;
+use swarm_api::{Service, slot};
 use swarm_docker_types::display::{ports, without_digest};
 
 use super::format::time_element;

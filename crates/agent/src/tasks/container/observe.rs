@@ -163,7 +163,8 @@ mod tests {
     fn oom_kills_expire_unless_they_continue() {
         let start = Instant::now();
         let mut observer = Observer::default();
-        for (minutes, kills, expected) in [(0, 1, 1), (10, 2, 2), (20, 2, 2), (30, 2, 0), (31, 3, 3)]
+        for (minutes, kills, expected) in
+            [(0, 1, 1), (10, 2, 2), (20, 2, 2), (30, 2, 0), (31, 3, 3)]
         {
             observer.record(&pressure(kills, 0), start + Duration::from_secs(minutes * 60));
             assert_eq!(observer.current.oom_kills, expected, "after {minutes}m");

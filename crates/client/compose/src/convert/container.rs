@@ -33,7 +33,8 @@ impl<'a> Converter<'a> {
             env: self.environment(service, &mut secrets),
             mounts: self.mounts(service),
             secrets,
-            configs: [self.config_references(service), self.repository_file_references(service)].concat(),
+            configs: [self.config_references(service), self.repository_file_references(service)]
+                .concat(),
             healthcheck: self.healthcheck(service),
             post_start: self.hooks(service, "post_start"),
             pre_stop: self.hooks(service, "pre_stop"),

@@ -49,7 +49,10 @@ impl<'a> Converter<'a> {
         references
     }
 
-    fn repository_file_reference(&mut self, item: &View<'a>) -> Result<ConfigReference, Diagnostic> {
+    fn repository_file_reference(
+        &mut self,
+        item: &View<'a>,
+    ) -> Result<ConfigReference, Diagnostic> {
         let path = self.context.resolve_path(item.required("source")?.str()?);
         let target = super::mount::parse_target(&item.required("target")?)?;
         let unusable = |reason: String| {

@@ -157,6 +157,13 @@ fn requested_rollback_succeeds_when_all_tasks_run() {
 }
 
 #[test]
+fn earlier_rollback_of_an_unchanged_service_is_not_a_failure() {
+    let mut wait =
+        Fixture::new(WaitTarget::already_running).with_update(UpdateState::RollbackCompleted);
+    assert_eq!(wait.observe(State::RolledBack, 1, &[running(1)]).status, Status::Done);
+}
+
+#[test]
 fn automatic_rollback_never_succeeds() {
     for seconds in [0, 5] {
         let mut wait = Fixture::converging().with_update(UpdateState::RollbackStarted);

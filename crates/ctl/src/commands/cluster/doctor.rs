@@ -1,4 +1,5 @@
-//! `swarmctl doctor`: shows the problems of the cluster and of every node.
+//! `swarmctl doctor`: shows the problems of the cluster and of every node, or those of one stack,
+//! service or task.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +8,15 @@ use clap::Args;
 use swarm_api::Problem;
 use swarm_api::sanitize::escape_control;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts, is_healthy};
-use swarm_rpc::{DiagnoseResponse, NodeDiagnosis};
+use swarm_rpc::{DiagnoseResponse, ListProblemsRequest, NodeDiagnosis};
 use tonic::Response;
 
-use crate::client::{Client, into_local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::error::SilentExit;
 use crate::output;
 use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
+use crate::view::problems::LogTails;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
@@ -26,6 +28,9 @@ const MAX_REPETITIONS: usize = 3;
 pub struct DoctorFlags {
     #[command(flatten)]
     format: FormatFlags,
+    /// Only show the problems of this stack, service or task
+    #[arg(value_name = "STACK|SERVICE|TASK")]
+    reference: Option<String>,
 }
 
 impl DoctorFlags {
@@ -33,15 +38,22 @@ impl DoctorFlags {
     /// any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
-        let Diagnosis { report, notes } = diagnose(client, TaskErrors::Include).await?;
+        let Diagnosis { report, notes } = match &self.reference {
+            Some(reference) => diagnose_one(client, reference).await?,
+            None => diagnose(client, TaskErrors::Include).await?,
+        };
+        let tails = LogTails::read(client, &report.problems).await;
 
         match format {
             Some(format) => {
-                let json = to_json(&report).set("Notes", &notes);
+                let json = to_json(&report, &tails).set("Notes", &notes);
                 output::write_bytes(format.render(&json)?.as_bytes())?;
             }
             None => {
-                output::line(format_report(&report))?;
+                output::line(match &self.reference {
+                    Some(reference) => format_selection(reference, &report.problems, &tails),
+                    None => format_report(&report, &tails),
+                })?;
                 for note in &notes {
                     output::line(format_args!("note: {note}"))?;
                 }
@@ -56,7 +68,7 @@ impl DoctorFlags {
 /// output.
 pub async fn report_for_bundle(client: &Client) -> Result<String> {
     let Diagnosis { report, notes } = diagnose(client, TaskErrors::Redact).await?;
-    let mut lines = vec![format_report(&report)];
+    let mut lines = vec![format_report(&report, &LogTails::default())];
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
     Ok(escape_control(&(lines.join("\n") + "\n")).into_owned())
 }
@@ -66,16 +78,36 @@ async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis>
     into_local_response(client.diagnose(&info, task_errors).await.map(Response::new))
 }
 
-fn format_report(report: &DiagnoseResponse) -> String {
+/// Returns the problems that the leader knows about `reference`. No node runs its probes.
+async fn diagnose_one(client: &Client, reference: &str) -> Result<Diagnosis> {
+    let request = ListProblemsRequest { probe: false, reference: reference.to_owned() };
+    let problems = call!(client, list_problems, request)?.problems;
+
+    let (problems, notes): (Vec<_>, Vec<_>) = problems.into_iter().partition(Problem::is_unhealthy);
+    let notes = notes.iter().map(|note| format!("{}: {}", note.subject(), note.cause)).collect();
+    Ok(Diagnosis { report: DiagnoseResponse { problems, ..DiagnoseResponse::default() }, notes })
+}
+
+fn format_selection(reference: &str, problems: &[Problem], tails: &LogTails) -> String {
+    let mut lines = vec![format!("{reference}: {}", describe_count(problems))];
+    lines.extend(problems.iter().map(|problem| tails.format(problem)));
+    lines.join("\n")
+}
+
+fn describe_count(problems: &[Problem]) -> String {
+    match problems.len() {
+        0 => "healthy".to_owned(),
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
+    }
+}
+
+fn format_report(report: &DiagnoseResponse, tails: &LogTails) -> String {
     let common = common_problems(report);
     let mut lines = Vec::new();
 
     for node in &report.nodes {
-        let state = match node.problems.len() {
-            0 => "healthy".to_owned(),
-            1 => "1 problem".to_owned(),
-            count => format!("{count} problems"),
-        };
+        let state = describe_count(&node.problems);
         lines.push(format!("{}: {state} (checked {})", node.hostname, format_counts(&node.checks)));
         if !node.repairs.is_empty() {
             lines.push(format!("  repaired since startup: {}", format_counts(&node.repairs)));
@@ -83,20 +115,20 @@ fn format_report(report: &DiagnoseResponse) -> String {
 
         for problem in &node.problems {
             if !common.contains_key(&problem_key(problem)) {
-                push_problem(&mut lines, problem);
+                lines.push(tails.format(problem));
             }
         }
     }
 
     for (problem, hostnames) in common.values() {
         lines.push(format!("{} nodes ({}):", hostnames.len(), hostnames.join(", ")));
-        push_problem(&mut lines, problem);
+        lines.push(tails.format(problem));
     }
 
     if !report.problems.is_empty() {
         lines.push("cluster:".to_owned());
         for problem in &report.problems {
-            push_problem(&mut lines, problem);
+            lines.push(tails.format(problem));
         }
     }
 
@@ -123,16 +155,12 @@ fn problem_key(problem: &Problem) -> [String; 3] {
     [problem.subject(), problem.cause.clone(), problem.remedy.clone()]
 }
 
-fn push_problem(lines: &mut Vec<String>, problem: &Problem) {
-    lines.push(format!("  {}: {}", problem.subject(), problem.cause));
-    lines.push(format!("    {}", problem.remedy));
-}
-
-fn to_json(report: &DiagnoseResponse) -> Record {
+fn to_json(report: &DiagnoseResponse, tails: &LogTails) -> Record {
+    let finding = |problem: &Problem| problem_record(problem).set("LogLines", tails.of(problem));
     Record::new()
         .set("Healthy", is_healthy(report))
         .set("Nodes", report.nodes.iter().map(node_record).collect::<Vec<_>>())
-        .set("Findings", report.problems.iter().map(problem_record).collect::<Vec<_>>())
+        .set("Findings", report.problems.iter().map(finding).collect::<Vec<_>>())
         .set("SkippedChecks", &report.skipped_checks)
 }
 
@@ -171,7 +199,10 @@ mod tests {
             ..NodeDiagnosis::default()
         };
         let nodes = (1..5).map(node).collect();
-        let text = format_report(&DiagnoseResponse { nodes, ..DiagnoseResponse::default() });
+        let text = format_report(
+            &DiagnoseResponse { nodes, ..DiagnoseResponse::default() },
+            &LogTails::default(),
+        );
         assert_eq!(text.matches("path to w9").count(), 1, "{text}");
         assert!(text.contains("4 nodes (w1, w2, w3, w4):\n  path to w9"), "{text}");
     }
@@ -183,7 +214,10 @@ mod tests {
         node.checks.insert("addresses".into(), 12);
         let mut report = DiagnoseResponse { nodes: vec![node], ..DiagnoseResponse::default() };
         assert!(is_healthy(&report));
-        assert_eq!(format_report(&report), "w1: healthy (checked 12 addresses, 4 names)");
+        assert_eq!(
+            format_report(&report, &LogTails::default()),
+            "w1: healthy (checked 12 addresses, 4 names)"
+        );
         report.nodes[0].repairs.insert("route".into(), 2);
         report.nodes[0].problems.push(Problem {
             object: Some(swarm_api::ProblemObject::only("name web.net")),
@@ -200,7 +234,10 @@ mod tests {
             "    restart swarmd\n",
             "not checked: node w2",
         );
-        assert_eq!(format_report(&report), expected);
-        assert_eq!(to_json(&report)["Nodes"][0]["Findings"][0]["Subject"], "name web.net");
+        assert_eq!(format_report(&report, &LogTails::default()), expected);
+        assert_eq!(
+            to_json(&report, &LogTails::default())["Nodes"][0]["Findings"][0]["Subject"],
+            "name web.net"
+        );
     }
 }

@@ -4,15 +4,20 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{Task, TaskState};
+use swarm_api::{Problem, Task, TaskState, slot};
 use swarm_docker_types::display::{capitalize, waiting_reason};
-use swarm_rpc::{ExplainPlacementRequest, ExplainPlacementResponse, NodeFit};
+use swarm_rpc::{
+    ExplainPlacementRequest, ExplainPlacementResponse, GetStackRequest, ListProblemsRequest,
+    ListProblemsResponse, NodeFit,
+};
 
 use crate::client::{Client, call};
+use crate::error::is_not_found;
 use crate::natural_sort::natural_cmp;
 use crate::output;
 use crate::output::listing::{Column, Listing, TableFlags};
 use crate::output::record::Record;
+use crate::view::problems::LogTails;
 use swarm_docker_types::task::state;
 
 const COLUMNS: &[Column] = &[
@@ -26,18 +31,33 @@ const COLUMNS: &[Column] = &[
 pub struct ExplainFlags {
     #[command(flatten)]
     table: TableFlags,
-    /// Service or task (name or ID)
-    #[arg(value_name = "TASK|SERVICE")]
+    /// Stack, service or task (name or ID)
+    #[arg(value_name = "STACK|SERVICE|TASK")]
     reference: String,
 }
 
 impl ExplainFlags {
-    /// Prints the task status and, for each node, whether the task can run on it.
+    /// Prints the task status, the problems and, for each node, whether the task can run on it.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = ExplainPlacementRequest { reference: self.reference };
-        let response = call!(client, explain_placement, request)?;
+        let request = ListProblemsRequest { probe: false, reference: self.reference.clone() };
+        let listed = call!(client, list_problems, request)?;
+
+        let request = ExplainPlacementRequest { reference: self.reference.clone() };
+        let mut response = match call!(client, explain_placement, request) {
+            // The managers have resolved the reference before, so it names a stack.
+            Err(error) if is_not_found(&error) && self.table.is_default_table() => {
+                return explain_stack(client, &self.reference, &listed).await;
+            }
+            result => result?,
+        };
+
         if self.table.is_default_table() {
-            output::multiline(&format_heading(&response, SystemTime::now()))?;
+            if listed.problems.iter().any(|problem| !problem.task_id.is_empty()) {
+                response.last_failure.clear();
+            }
+            output::line(format_heading(&response, SystemTime::now()))?;
+            print_problems(client, &listed.problems).await?;
+            output::line("\nPlacement of a new task by node:")?;
         }
 
         // The best node comes first. Rank 0 means unranked, and those nodes come last.
@@ -57,13 +77,45 @@ impl ExplainFlags {
     }
 }
 
+/// Prints the outcome of the stack's latest revision, and the problems of its objects.
+async fn explain_stack(client: &Client, name: &str, listed: &ListProblemsResponse) -> Result<()> {
+    let stack = call!(client, get_stack, GetStackRequest { stack: name.to_owned(), revision: 0 })?;
+    output::line(format_args!("services: {}", listed.services.join(", ")))?;
+
+    if let Some(latest) = stack.revisions.last().filter(|latest| latest.outcome.is_some()) {
+        // A problem has the reason for a failure.
+        let is_explained = latest.reason().is_empty() || latest.result().is_failure();
+        let reason = if is_explained { String::new() } else { format!(": {}", latest.reason()) };
+        let result = latest.result().as_str();
+        output::line(format_args!("revision {}: {result}{reason}", latest.number))?;
+    }
+
+    if listed.problems.is_empty() {
+        output::line("no problems")?;
+    }
+    print_problems(client, &listed.problems).await
+}
+
+async fn print_problems(client: &Client, problems: &[Problem]) -> Result<()> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+
+    let tails = LogTails::read(client, problems).await;
+    output::line("\nProblems:")?;
+    for problem in problems {
+        output::line(tails.format(problem))?;
+    }
+    Ok(())
+}
+
 /// Returns the node of the first task, if all tasks belong to the same slot.
 fn node_of_single_slot(tasks: &[Task]) -> Option<&str> {
     let (first, rest) = tasks.split_first()?;
     rest.iter().all(|task| task.slot_name() == first.slot_name()).then_some(&first.node_id)
 }
 
-/// Formats the task states, followed by the table heading.
+/// Formats the task states and the number of restarts.
 fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> String {
     let (running, not_running): (Vec<&Task>, Vec<&Task>) =
         response.tasks.iter().partition(|task| task.state() == TaskState::Running);
@@ -90,12 +142,16 @@ fn format_heading(response: &ExplainPlacementResponse, now: SystemTime) -> Strin
         lines.push(format!("no tasks: {}", response.no_tasks_reason));
     }
 
-    format!("{}\n\nPlacement of a new task by node:\n", lines.join("\n"))
+    let restarts = slot::restart_count(&response.tasks);
+    if restarts > 0 {
+        lines.push(format!("restarts: {restarts}"));
+    }
+    lines.join("\n")
 }
 
 fn describe_task(task: &Task, now: SystemTime) -> String {
     let name = task.slot_name();
-    let state = state(task.state());
+    let state = if task.is_delayed() { "waiting to restart" } else { state(task.state()) };
     let verb = if task.state() == TaskState::Failed { "has" } else { "is" };
 
     match waiting_reason(task, now).as_str() {
@@ -170,20 +226,17 @@ mod tests {
         let tasks = vec![running(1), running(2), task(3, TaskState::Pending, "no suitable node")];
         let mut response = ExplainPlacementResponse { tasks, ..Default::default() };
         let text = format_heading(&response, SystemTime::UNIX_EPOCH);
-        assert!(
-            text.starts_with("2 tasks running\nweb.3 is pending: no suitable node\n\n"),
-            "{text}"
-        );
+        assert!(text.starts_with("2 tasks running\nweb.3 is pending: no suitable node"), "{text}");
         response.last_failure = "unhealthy container".into();
         let text = format_heading(&response, SystemTime::UNIX_EPOCH);
-        assert!(text.contains("suitable node\nlast failure: unhealthy container\n"), "{text}");
+        assert!(text.contains("suitable node\nlast failure: unhealthy container"), "{text}");
         response.last_failure.clear();
         response.tasks = vec![running(1), task(1, TaskState::Pending, "no suitable node")];
         let text = format_heading(&response, SystemTime::UNIX_EPOCH);
         assert!(text.starts_with("web.1 is running\nreplacement: web.1 is pending"), "{text}");
         response.tasks.truncate(1);
-        assert!(
-            format_heading(&response, SystemTime::UNIX_EPOCH).starts_with("web.1 is running\n\n")
-        );
+        response.tasks[0].restart_count = 4;
+        let text = format_heading(&response, SystemTime::UNIX_EPOCH);
+        assert_eq!(text, "web.1 is running\nrestarts: 4");
     }
 }

@@ -4,17 +4,23 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::Service;
+use swarm_api::{DeployOutcome, Service};
 use swarm_docker_types::display::{format_ago, without_digest};
+use swarm_rpc::GetServiceRequest;
 
-use super::find;
-use crate::client::Client;
+use crate::client::{Client, call};
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 use swarm_docker_types::history::versions;
 
-const COLUMNS: &[Column] =
-    &[("VERSION", "Version"), ("SINCE", "Since"), ("IMAGE", "Image"), ("CHANGED", "Changed")];
+const COLUMNS: &[Column] = &[
+    ("VERSION", "Version"),
+    ("SINCE", "Since"),
+    ("IMAGE", "Image"),
+    ("RESULT", "Result"),
+    ("CHANGED", "Changed"),
+    ("REASON", "Reason"),
+];
 
 #[derive(Args, Debug)]
 pub struct HistoryFlags {
@@ -28,20 +34,26 @@ pub struct HistoryFlags {
 impl HistoryFlags {
     /// Lists the versions of the service, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let service = find(client, &self.service).await?;
-        let rows = rows(&service, SystemTime::now());
+        let response = call!(client, get_service, GetServiceRequest { service: self.service })?;
+        let service = response.service.unwrap_or_default();
+        let rows = rows(&service, response.outcome.as_ref(), SystemTime::now());
         Listing { columns: COLUMNS, rows, quiet_field: "Version" }.print(&self.list)
     }
 }
 
-fn rows(service: &Service, now: SystemTime) -> Vec<Record> {
+/// `current` is the outcome of the current version.
+fn rows(service: &Service, current: Option<&DeployOutcome>, now: SystemTime) -> Vec<Record> {
     let mut rows = Vec::new();
     for version in versions(service) {
         let image = version.spec.container().map_or("", |container| &container.image);
+        let outcome = service.outcome_of(version.number, current);
         let row = Record::new()
             .set("Version", version.number)
             .set("Since", format_ago(version.active_since.as_ref(), now))
             .set("Image", without_digest(image))
+            .set("Digest", image.split_once('@').map_or("", |(_, digest)| digest))
+            .set("Result", outcome.map_or("", |outcome| outcome.result().as_str()))
+            .set("Reason", outcome.map_or("", |outcome| &outcome.reason))
             .set("Changed", version.changed.join(", "));
         rows.push(row);
     }
@@ -63,11 +75,11 @@ mod tests {
 
     #[test]
     fn lists_versions_newest_first_with_changes() {
-        let revision = |number, spec| Revision { number, spec, replaced_at: None };
+        let revision = |number, spec| Revision { number, spec, ..Revision::default() };
         let history =
             vec![revision(4, spec_with("web:1", &[])), revision(5, spec_with("web:2", &[]))];
         let service = Service { spec: spec_with("web:3", &["A=1"]), history, ..Service::default() };
-        let rows = rows(&service, SystemTime::UNIX_EPOCH);
+        let rows = rows(&service, None, SystemTime::UNIX_EPOCH);
         let cells: Vec<String> = rows
             .iter()
             .map(|r| format!("{} {} {}", r["Version"], r["Image"], r["Changed"]))

@@ -40,12 +40,12 @@ pub struct ReadFlags {
     /// Show logs since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
+    /// Show logs before a timestamp or relative time
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    until: Option<String>,
     /// Only show the last N lines of each log, or "all"
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub tail: String,
-    /// Include logs of tasks that have been replaced
-    #[arg(short, long)]
-    all: bool,
     /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
@@ -67,6 +67,12 @@ pub struct ReadFlags {
 }
 
 impl ReadFlags {
+    /// Returns the time after which lines are omitted, in nanoseconds since the Unix epoch.
+    fn until_nanos(&self) -> Result<i64> {
+        let Some(text) = &self.until else { return Ok(i64::MAX) };
+        Ok(swarm_api::time::to_nanos(&parse_since(text, SystemTime::now())?))
+    }
+
     /// Converts the options to the `LogOptions` of a request.
     pub fn to_log_options(&self) -> Result<LogOptions> {
         let tail = match self.tail.as_str() {
@@ -84,7 +90,7 @@ impl ReadFlags {
             follow: self.follow,
             tail,
             since,
-            include_replaced: self.all,
+            include_replaced: true,
             details: self.details,
             ..LogOptions::default()
         })

@@ -20,7 +20,10 @@ const COLUMNS: &[Column] = &[
     ("AUTHOR", "Author"),
     ("ACTION", "Action"),
     ("COMMIT", "_Commit"),
+    ("RESULT", "Result"),
+    ("DURATION", "Duration"),
     ("CHANGED", "Changed"),
+    ("REASON", "Reason"),
 ];
 
 #[derive(Args, Debug)]
@@ -65,4 +68,9 @@ fn row(revision: &StackRevision, now: SystemTime) -> Record {
         .set("Commit", &revision.commit)
         .set("_Commit", short_commit(&revision.commit))
         .set("Changed", &revision.changed)
+        .set("Result", revision.result().as_str())
+        .set("Reason", revision.reason())
+        .set("Duration", revision.duration().map(swarm_api::duration::format).unwrap_or_default())
+        .set("Images", &revision.images)
+        .set("FailedTask", revision.outcome.as_ref().map_or("", |outcome| &outcome.task_id))
 }

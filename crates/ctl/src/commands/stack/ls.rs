@@ -10,15 +10,16 @@ use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
-/// Columns if any stack follows a repository. Otherwise, the table matches Docker's.
+/// Columns if any stack follows a repository.
 const SYNC_COLUMNS: &[Column] = &[
     ("NAME", "Name"),
     ("SERVICES", "Services"),
+    ("DEPLOYMENT", "Result"),
     ("SYNC", "Sync"),
     ("COMMIT", "_Commit"),
     ("DRIFT", "_Drift"),
 ];
-const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
+const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services"), ("DEPLOYMENT", "Result")];
 
 #[derive(Args, Debug)]
 pub struct LsFlags {
@@ -40,7 +41,8 @@ impl LsFlags {
 }
 
 fn row(stack: StackSummary) -> Record {
-    let StackSummary { name, services, revision, follow, drifted } = stack;
+    let StackSummary { name, services, revision, follow, drifted, latest } = stack;
+    let latest = latest.unwrap_or_default();
     let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
     let status = follow.and_then(|follow| follow.status).unwrap_or_default();
     let drift = if status.applied_commit.is_empty() {
@@ -55,6 +57,8 @@ fn row(stack: StackSummary) -> Record {
         .set("Name", name)
         .set("Services", services.to_string())
         .set("Revision", revision)
+        .set("Result", latest.result().as_str())
+        .set("Reason", latest.reason())
         .set("Sync", state)
         .set("Commit", &status.applied_commit)
         .set("Drifted", drifted)

@@ -11,7 +11,7 @@ use crate::client::Client;
 
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
-    /// Revision to restore, as listed by 'stack history' (default: the previous revision)
+    /// Revision to restore, as listed by 'stack history' (default: the last one that worked)
     #[arg(long, value_name = "REVISION", value_parser = revision_parser())]
     to: Option<u64>,
     #[command(flatten)]

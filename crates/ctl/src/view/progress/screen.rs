@@ -203,7 +203,8 @@ fn summary_line(view: &ServiceView<'_>) -> String {
     match &view.progress.status {
         Status::Done if view.progress.is_job => format!("{name}: job complete"),
         Status::Done => format!("{name}: {done} out of {desired} tasks: converged"),
-        Status::Failed(reason) => format!("{name}: failed: {reason}"),
+        // The command's error has the reason.
+        Status::Failed(_) => format!("{name}: failed"),
         Status::Stabilizing { .. } => {
             format!("{name}: {done} out of {desired} tasks: verifying stability")
         }

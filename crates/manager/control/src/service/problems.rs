@@ -7,7 +7,9 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{DeployResult, EventType, DeployOutcome, RunState, Service, Stack, Task, TaskState};
+use swarm_api::{
+    DeployOutcome, DeployResult, EventType, RunState, Service, Stack, Task, TaskState,
+};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::REDACTED;
@@ -96,7 +98,8 @@ fn check_update(view: &View, service: &Service, now: UnixTime, report: &mut Repo
 
     // Only an automatic rollback leaves no previous spec.
     if service.previous_spec.is_none()
-        && let Some(DeployOutcome { reason, finished_at, task_id, .. }) = outcome::of_rolled_back(service)
+        && let Some(DeployOutcome { reason, finished_at, task_id, .. }) =
+            outcome::of_rolled_back(service)
         && finished_at.is_some_and(|time| now < UnixTime::from(time) + ROLLBACK_RETENTION)
     {
         let cause = format!("its last update was rolled back: {reason}");
@@ -191,8 +194,9 @@ pub(crate) fn remedy_for(view: &View, service: &Service, task_id: &str) -> Strin
     }
 }
 
-pub const JOB_FAILED: Kind = Kind::new("job-failed", Severity::Error, "The last run of a job failed.")
-    .notifies(EventType::JobFailed);
+pub const JOB_FAILED: Kind =
+    Kind::new("job-failed", Severity::Error, "The last run of a job failed.")
+        .notifies(EventType::JobFailed);
 const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
     "earlier-job-run-failed",
     Severity::Event,

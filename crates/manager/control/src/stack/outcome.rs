@@ -16,7 +16,7 @@ use std::time::Duration;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{DeployResult, DeployOutcome, Service, Stack, StackManifest, StackRevision};
+use swarm_api::{DeployOutcome, DeployResult, Service, Stack, StackManifest, StackRevision};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -188,10 +188,11 @@ impl Controller for OutcomeRecorder {
         let now = self.clock.now();
 
         if with_new_result(&self.store.view(), id, now).is_some() {
-            let written = self.store.transact(now, |tx| match with_new_result(tx.view(), id, now) {
-                Some(stack) => tx.update(stack),
-                None => Ok::<_, StoreError>(()),
-            });
+            let written =
+                self.store.transact(now, |tx| match with_new_result(tx.view(), id, now) {
+                    Some(stack) => tx.update(stack),
+                    None => Ok::<_, StoreError>(()),
+                });
             written.await?;
         }
 

@@ -4,7 +4,9 @@
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{DeployResult, DeployOutcome, Service, Task, TaskState, UpdateState, defaults, sanitize};
+use swarm_api::{
+    DeployOutcome, DeployResult, Service, Task, TaskState, UpdateState, defaults, sanitize,
+};
 use swarm_raft_store::View;
 
 use super::{crash_loop, service_status};
@@ -61,11 +63,13 @@ pub fn of_rolled_back(service: &Service) -> Option<DeployOutcome> {
     // An automatic rollback has recorded its cause, at the time at which it started.
     let replaced = service.history.last().filter(|last| last.replaced_at == status.started_at);
     let recorded = replaced.and_then(|revision| revision.outcome.clone());
-    Some(recorded.filter(|outcome| outcome.result().is_failure()).unwrap_or_else(|| DeployOutcome {
-        reason: status.reason.clone(),
-        finished_at: status.started_at,
-        service_id: service.id.clone(),
-        ..DeployOutcome::new(DeployResult::RolledBack)
+    Some(recorded.filter(|outcome| outcome.result().is_failure()).unwrap_or_else(|| {
+        DeployOutcome {
+            reason: status.reason.clone(),
+            finished_at: status.started_at,
+            service_id: service.id.clone(),
+            ..DeployOutcome::new(DeployResult::RolledBack)
+        }
     }))
 }
 
@@ -78,7 +82,12 @@ pub fn last_failed<'v>(view: &'v View, service: &Service) -> Option<&'v Task> {
     })
 }
 
-fn failure(service: &Service, mut reason: String, task: Option<&Task>, now: UnixTime) -> DeployOutcome {
+fn failure(
+    service: &Service,
+    mut reason: String,
+    task: Option<&Task>,
+    now: UnixTime,
+) -> DeployOutcome {
     sanitize::truncate_middle(&mut reason, sanitize::MAX_MESSAGE_LEN);
     DeployOutcome {
         result: DeployResult::Failed.into(),
@@ -101,7 +110,8 @@ fn monitored_until(view: &View, service: &Service) -> Option<UnixTime> {
     }
 
     let running = view.tasks_by_service(service.id()).filter(|t| t.state() == TaskState::Running);
-    let last_started_at = running.filter_map(|task| task.running_since.map(UnixTime::from)).max()?;
+    let last_started_at =
+        running.filter_map(|task| task.running_since.map(UnixTime::from)).max()?;
     let monitor = service.update_config().and_then(|config| config.monitor.as_ref());
     Some(last_started_at + to_std_or(monitor, defaults::UPDATE_MONITOR))
 }

@@ -26,14 +26,18 @@ impl Module {
         // The command fails if the commit has no such file.
         let listed = git.run(&["config", "-z", &blob, "--list"], ErrorKind::InvalidContent);
         let listed = String::from_utf8(listed.unwrap_or_default()).unwrap_or_default();
-        let settings: Vec<_> = listed.split('\0').filter_map(|line| line.split_once('\n')).collect();
+        let settings: Vec<_> =
+            listed.split('\0').filter_map(|line| line.split_once('\n')).collect();
 
         let declared = settings.iter().filter_map(|(key, path)| {
             let url_key = format!("{}.url", key.strip_suffix(".path")?);
             let (_, url) = settings.iter().find(|(other, _)| *other == url_key)?;
             Some((*path, *url))
         });
-        declared.take(MAX_SUBMODULES).filter_map(|(path, url)| self.submodule(git, path, url)).collect()
+        declared
+            .take(MAX_SUBMODULES)
+            .filter_map(|(path, url)| self.submodule(git, path, url))
+            .collect()
     }
 
     fn submodule(&self, git: &Git, path: &str, url: &str) -> Option<Module> {

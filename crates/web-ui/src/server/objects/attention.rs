@@ -48,7 +48,8 @@ pub async fn of_object(Extension(user): Extension<User>, Path(name): Path<String
     let client = user.connection.client();
     let mut problems = list(&client, name).await?;
     problems.truncate(MAX_ITEMS);
-    let logs = join_all(problems.iter().map(|problem| client.last_log_lines(&problem.task_id))).await;
+    let logs =
+        join_all(problems.iter().map(|problem| client.last_log_lines(&problem.task_id))).await;
 
     Ok(fragment_response(html! {
         @if !problems.is_empty() {

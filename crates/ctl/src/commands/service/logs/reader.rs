@@ -64,6 +64,7 @@ pub async fn print_logs(
         client,
         flags,
         request,
+        until_nanos: flags.until_nanos()?,
         new_services: source.new_services,
         lines: LineBuffer::default(),
         names,
@@ -77,6 +78,7 @@ struct LogReader<'a> {
     client: Client,
     flags: &'a ReadFlags,
     request: SubscribeLogsRequest,
+    until_nanos: i64,
     new_services: Option<mpsc::Receiver<String>>,
     lines: LineBuffer,
     names: NameCache,
@@ -169,6 +171,10 @@ impl LogReader<'_> {
     }
 
     async fn print_line(&mut self, message: &LogMessage) -> Result<()> {
+        if message.timestamp.as_ref().is_some_and(|time| to_nanos(time) > self.until_nanos) {
+            return Ok(());
+        }
+
         let context = message.context.clone().unwrap_or_default();
         self.names.ensure_task(&self.client, &context).await?;
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::to_std_or;
-use swarm_api::{DeployResult, FailureAction, DeployOutcome, Service, Task, TaskState, UpdateState, defaults};
+use swarm_api::{
+    DeployOutcome, DeployResult, FailureAction, Service, Task, TaskState, UpdateState, defaults,
+};
 
 use super::slot::SlotUpdate;
 use super::status::{set_status, stop_first_suffix};
