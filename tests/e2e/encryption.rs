@@ -210,17 +210,14 @@ fn transfer_is_intact_over_lossy_reordering_link() {
         (cluster.wait_container("all", "m1"), cluster.wait_container("all", "w1"));
     start_echo_server(&remote);
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
-    let relay = Relay::start(&cluster, "m1");
-    // The relay makes w1's packets arrive at m1 from a new address, so m1 also sends its replies
-    // through the relay.
+    let relays = ["m1", "w1"].map(|node| Relay::start(&cluster, node));
     for (from, to) in [(&remote, &local), (&local, &remote)] {
         let start = std::time::Instant::now();
         transfer(from, to, transfer_size());
         println!("{} MiB in {:.1?}", transfer_size() >> 20, start.elapsed());
     }
-    let relayed = relay.stop();
+    let relayed: usize = relays.into_iter().map(Relay::stop).sum();
     assert!(relayed > 2 * transfer_size() / 1400, "only {relayed} datagrams were relayed");
-    // Without the relay, w1's packets arrive from its original address again.
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     transfer(&local, &remote, 1 << 20);
 }
@@ -260,12 +257,4 @@ fn node_behind_nat_is_reachable() {
     transfer(&local, &remote, 1 << 20);
     let rules = cluster.run_on_host("w1", "nft list table ip translation").ok();
     assert!(rules.contains(".250"), "{rules}");
-    // Unencrypted networks identify a node only by its address.
-    cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
-    cluster.create_idle("plain", "--network open --mode global");
-    cluster.wait_running("m1", "plain", 2);
-    eventually("doctor reports the node", || match cluster.ctl("m1", &["doctor"]) {
-        outcome if outcome.stdout.contains("path from w1 (network open)") => Ok(()),
-        outcome => Err(format!("{outcome:?}")),
-    });
 }

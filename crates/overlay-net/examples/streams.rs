@@ -232,11 +232,12 @@ async fn kernel_vxlan_pair(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
 /// Runs the WireGuard tunnel of each host in a thread of this process.
 async fn start_tunnels(testbed: &Testbed) -> BenchResult<()> {
     let secret = TunnelSecret { epoch: 1, secret: [7; 32].into() };
-    let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers };
+    let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers, is_relay: false };
     let mut peers = vec![];
     for (number, host) in testbed.hosts.iter().enumerate() {
         let keys = host.net.set_mesh(&mesh(vec![])).await?;
-        peers.push(MeshPeer { id: number.to_string(), underlay: underlay(number as u8), keys });
+        let endpoints = vec![underlay(number as u8).into()];
+        peers.push(MeshPeer { id: number.to_string(), endpoints, keys });
     }
     for (host, peer) in testbed.hosts.iter().zip(peers.into_iter().rev()) {
         host.net.set_mesh(&mesh(vec![peer])).await?;

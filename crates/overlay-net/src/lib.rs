@@ -66,7 +66,7 @@ pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};
 pub use swarm_wireguard::key::PublicKey;
 pub use swarm_wireguard::keyring::Secret as TunnelSecret;
-pub use swarm_wireguard::protocol::Status as TunnelStatus;
+pub use swarm_wireguard::protocol::{Paths as TunnelPaths, Status as TunnelStatus};
 pub use table::{
     ApplyResult, Attachment, Balance, BalancePolicy, HostPort, IngressPort, Ipv6Subnet, LanNetwork,
     MAX_IDLE_SECS, MTU_RANGE, NODE_LOCAL_PREFIX, NetworkTable, Peer, Protocol, RemoteEndpoint,

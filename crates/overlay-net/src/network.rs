@@ -385,7 +385,7 @@ impl Network {
     fn vxlan_config(&self, host: &Host) -> Vxlan {
         Vxlan {
             vni: self.record.vni,
-            local: Some(host.endpoint().address),
+            local: Some(host.endpoint().ipv4()),
             port: host.endpoint().vxlan_port,
             learning: false,
         }

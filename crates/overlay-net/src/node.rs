@@ -73,8 +73,8 @@ pub struct NetConfig {
     /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is
     /// cleared on reboot.
     pub run_dir: PathBuf,
-    /// This node's data-path address, which must be assigned to a host link. A loopback address if
-    /// the node is not in a cluster.
+    /// This node's local address for container traffic. A loopback address if the node is not in a
+    /// cluster.
     pub data_path_address: IpAddr,
     /// VXLAN UDP port, usually [`VXLAN_PORT`]. Must be the same on all nodes.
     pub vxlan_port: u16,
@@ -397,6 +397,14 @@ impl NodeNet {
             return Err(NetError::Invalid(format!(
                 "VNI {} of network {} is already used by network {}",
                 table.vni, table.id, other.record.id
+            )));
+        }
+
+        if table.vni != 0 && !table.encrypted && self.inner.host.endpoint().address.is_ipv6() {
+            return Err(NetError::Invalid(format!(
+                "network {} is unencrypted, which requires IPv4 between the nodes: recreate it \
+                 without --opt encrypted=false",
+                table.name
             )));
         }
 

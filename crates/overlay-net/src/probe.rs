@@ -5,7 +5,7 @@ mod echo;
 pub(crate) mod spoof;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket as StdSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket as StdSocket};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -80,7 +80,7 @@ pub(crate) struct Target {
     /// Node ID.
     pub node_id: String,
     /// Data-path address.
-    pub underlay: Ipv4Addr,
+    pub underlay: IpAddr,
     /// Node address in the network.
     pub node_address: Ipv4Addr,
 }
@@ -160,8 +160,10 @@ impl ProbeSession<'_> {
         let ports = self.probe.spoof_ports;
 
         let send = move || -> io::Result<()> {
-            let socket = StdSocket::bind((Ipv4Addr::UNSPECIFIED, ANY_PORT))?;
+            let ipv4 = StdSocket::bind((Ipv4Addr::UNSPECIFIED, ANY_PORT))?;
+            let ipv6 = StdSocket::bind((Ipv6Addr::UNSPECIFIED, ANY_PORT)).ok();
             for Target { underlay, node_address, .. } in &targets {
+                let socket = ipv6.as_ref().filter(|_| underlay.is_ipv6()).unwrap_or(&ipv4);
                 let destination = SocketAddrV4::new(*node_address, ECHO_PORT);
                 let frame = spoof::frame(vni, source, destination, &spoof_marker);
                 for port in ports {

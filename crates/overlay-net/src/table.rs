@@ -362,7 +362,6 @@ impl NetworkTable {
         let mut nodes = BTreeSet::new();
         for peer in &self.peers {
             self.ensure_in_subnet("node address", peer.node_address)?;
-            require_ipv4("data path", peer.underlay)?;
             nodes.insert(peer.node_address);
         }
 

@@ -10,17 +10,18 @@ mod process;
 
 use std::ffi::OsString;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use swarm_supervisor::{Instance, Supervisor};
+use swarm_supervisor::{Instance, Supervisor, ipc};
 use swarm_wireguard::key::KEY_LEN;
 pub use swarm_wireguard::keyring::NodeKey as TunnelKey;
 use swarm_wireguard::keyring::{Epochs, Keyring, KeyringEntry, Secret};
-use swarm_wireguard::protocol::{SOCKET_NAME, Status};
+use swarm_wireguard::protocol::{Paths, Request, SOCKET_NAME, Status};
 use tokio::sync::Notify;
 
 use self::process::Process;
@@ -34,8 +35,11 @@ use crate::table::NetworkTable;
 pub struct Mesh {
     /// Shared cluster secrets, one per epoch.
     pub secrets: Vec<Secret>,
-    /// The other nodes.
+    /// The other nodes, starting with the best relays.
     pub peers: Vec<MeshPeer>,
+    /// Whether other nodes may need this one as a relay. The tunnel process then runs even if this
+    /// node has no encrypted network.
+    pub is_relay: bool,
 }
 
 /// A peer in the WireGuard mesh.
@@ -43,8 +47,8 @@ pub struct Mesh {
 pub struct MeshPeer {
     /// Node ID.
     pub id: String,
-    /// Data-path address.
-    pub underlay: Ipv4Addr,
+    /// Addresses at which the node may be reachable, best first. The first is its local address.
+    pub endpoints: Vec<IpAddr>,
     /// Public keys.
     pub keys: Vec<TunnelKey>,
 }
@@ -73,13 +77,26 @@ pub(crate) struct Tunnel {
     // Only locked on threads that are allowed to block.
     process: Arc<Mutex<Process>>,
     exited: Arc<Notify>,
+    socket_path: PathBuf,
+    /// Notified after every reconciliation, which may have started the process.
+    reconciled: Notify,
 }
 
-/// Address and port on which this node receives unencrypted overlay traffic.
+/// This node's local address, and the port on which it receives unencrypted overlay traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LocalEndpoint {
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
     pub vxlan_port: u16,
+}
+
+impl LocalEndpoint {
+    /// Returns the address for unencrypted networks, which is unspecified on an IPv6 underlay.
+    pub fn ipv4(self) -> Ipv4Addr {
+        match self.address {
+            IpAddr::V4(address) => address,
+            IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
+        }
+    }
 }
 
 impl Tunnel {
@@ -96,9 +113,11 @@ impl Tunnel {
             })
             .on_exit(move || notify.notify_one());
 
-        let instance = Instance::new(supervisor, dir.join(SOCKET_NAME));
+        let socket_path = dir.join(SOCKET_NAME);
+        let instance = Instance::new(supervisor, socket_path.clone());
         let process = Arc::new(Mutex::new(Process::new(instance, restored_vnis)));
-        Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
+        let keyring = tokio::sync::Mutex::new(keyring);
+        Self { keyring, process, exited, socket_path, reconciled: Notify::new() }
     }
 
     /// Generates a new key if there is a new secret and sends the peers to the tunnel process.
@@ -121,7 +140,8 @@ impl Tunnel {
             }
 
             let desired = plan::desired_mesh(local, mesh, &keyring, now);
-            self.with_process(move |process| process.set_mesh(desired)).await?;
+            let is_relay = mesh.is_relay;
+            self.with_process(move |process| process.set_mesh(desired, is_relay)).await?;
         }
 
         Ok(keyring.keys.iter().map(KeyringEntry::node_key).collect())
@@ -131,7 +151,48 @@ impl Tunnel {
     pub async fn delete_keys(&self, records: &RecordStore) -> Result<()> {
         let mut keyring = self.keyring.lock().await;
         *keyring = Keyring::default();
-        records.delete_keyring().await
+        records.delete_keyring().await?;
+        self.with_process(Process::remove_mesh).await
+    }
+
+    /// Changes this node's address, which makes the process contact its peers.
+    pub async fn set_address(&self, address: IpAddr) -> Result<()> {
+        self.with_process(move |process| process.set_address(address)).await
+    }
+
+    /// Returns the paths once they differ from `known`. Without a process, all paths are direct.
+    pub async fn wait_for_paths(&self, known: &Paths) -> Paths {
+        loop {
+            match self.request_paths(known).await {
+                Ok(paths) if paths == *known => {}
+                Ok(paths) => return paths,
+                Err(_) if *known != Paths::default() => return Paths::default(),
+                Err(_) => self.reconciled.notified().await,
+            }
+        }
+    }
+
+    /// Uses a separate connection, because the response can take a minute.
+    async fn request_paths(&self, known: &Paths) -> io::Result<Paths> {
+        let path = self.socket_path.clone();
+        let request = Request::WaitForPaths(known.clone());
+        let send = move || -> io::Result<UnixStream> {
+            let mut stream = UnixStream::connect(path)?;
+            ipc::send_message(&mut stream, &request, &[])?;
+            stream.set_nonblocking(true)?;
+            Ok(stream)
+        };
+        let stream = tokio::task::spawn_blocking(send).await??;
+
+        // A blocking thread that waited for the response would delay the daemon's exit.
+        let stream = tokio::net::UnixStream::from_std(stream)?;
+        stream.readable().await?;
+
+        let mut stream = stream.into_std()?;
+        stream.set_nonblocking(false)?;
+        let receive = move || ipc::receive_message::<Status>(&mut stream);
+        let (status, _) = tokio::task::spawn_blocking(receive).await??;
+        Ok(status.paths)
     }
 
     /// Sends a network and its device to the tunnel process. `device` is the interface index and
@@ -165,6 +226,8 @@ impl Tunnel {
         work: impl FnOnce(&mut Process) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let process = self.process.clone();
-        tokio::task::spawn_blocking(move || work(&mut process.lock())).await?
+        let result = tokio::task::spawn_blocking(move || work(&mut process.lock())).await?;
+        self.reconciled.notify_one();
+        result
     }
 }

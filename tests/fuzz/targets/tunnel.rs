@@ -39,14 +39,14 @@ static MESH: LazyLock<Mesh> = LazyLock::new(|| {
     let shared_key = SharedKey::derive(&[7; 32], &local_public, &peer);
     let key_pairs = vec![KeyPair { local: local_public, peer, shared_key }];
 
-    let address = ENDPOINTS.source;
     let port = 51820;
+    let endpoints = vec![(ENDPOINTS.source, port).into()];
     let config = protocol::Mesh {
         port,
-        address: ENDPOINTS.destination,
+        address: ENDPOINTS.destination.into(),
         vxlan_port: ENDPOINTS.port,
         keys: vec![local],
-        peers: vec![Peer { id: "node1".into(), address, port, key_pairs }],
+        peers: vec![Peer { id: "node1".into(), endpoints, key_pairs }],
     };
     Mesh::default().reconfigured(&config, || 1)
 });

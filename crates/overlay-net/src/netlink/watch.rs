@@ -24,6 +24,9 @@ const MAX_NOTIFICATIONS: usize = 32;
 pub(crate) struct Groups(u32);
 
 impl Groups {
+    /// IPv4 and IPv6 addresses.
+    pub const ADDRESSES: Self =
+        Self(0).with(libc::RTNLGRP_IPV4_IFADDR).with(libc::RTNLGRP_IPV6_IFADDR);
     /// Links, and IPv4 addresses, routes, routing rules and forwarding settings.
     pub const HOST: Self = Self(0)
         .with(libc::RTNLGRP_LINK)
@@ -31,6 +34,8 @@ impl Groups {
         .with(libc::RTNLGRP_IPV4_ROUTE)
         .with(libc::RTNLGRP_IPV4_RULE)
         .with(libc::RTNLGRP_IPV4_NETCONF);
+    /// Everything in [`Groups::HOST`], and IPv6 addresses.
+    pub const HOST_AND_IPV6: Self = Self::HOST.with(libc::RTNLGRP_IPV6_IFADDR);
     /// Everything in [`Groups::HOST`], the same for IPv6, and neighbors.
     pub const ALL: Self = Self::HOST
         .with(libc::RTNLGRP_NEIGH)
@@ -85,7 +90,7 @@ impl Watch {
     }
 }
 
-fn subscribe(groups: Groups) -> nix::Result<OwnedFd> {
+pub(super) fn subscribe(groups: Groups) -> nix::Result<OwnedFd> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
     setsockopt(&socket, sockopt::RcvBuf, &RECV_BUFFER_SIZE)?;

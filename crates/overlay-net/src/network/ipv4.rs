@@ -46,11 +46,12 @@ impl Ipv4Routing {
     /// Adds entries for the other nodes and their containers via `link`.
     fn add_nodes(&mut self, table: &NetworkTable, link: u32) {
         for peer in &table.peers {
-            let IpAddr::V4(underlay_address) = peer.underlay else { continue };
             let address = peer.node_address;
             let mac = naming::node_mac(address);
             self.neighbors.insert((link, Neighbor::Address { address, mac }));
-            if !table.encrypted {
+            if !table.encrypted
+                && let IpAddr::V4(underlay_address) = peer.underlay
+            {
                 self.neighbors.insert((link, Neighbor::Fdb { mac, node: underlay_address }));
             }
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });

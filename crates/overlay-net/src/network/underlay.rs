@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use swarm_wireguard::{VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
+use swarm_wireguard::{IPV6_OVERHEAD, VXLAN_OVERHEAD, WIREGUARD_OVERHEAD};
 use tokio::sync::Mutex;
 
-use crate::error::{NetError, Result};
+use crate::error::{Context, NetError, Result};
 use crate::netfilter::filter::verdict::Interface;
+use crate::netlink::address;
 use crate::netlink::link::{Link, Links};
 use crate::netlink::watch::{Groups, Watch};
 use crate::table::{NetworkTable, Peer};
@@ -59,12 +60,12 @@ pub(crate) struct HostInterfaces {
 #[derive(Debug)]
 struct Cache {
     /// The data-path address.
-    address: Ipv4Addr,
+    address: IpAddr,
     watch: Watch,
     links: Vec<Link>,
     /// MTU of the link with the data-path address, or 0 before the first read.
     mtu: u32,
-    /// Whether the data-path address has been removed from the host since startup.
+    /// Whether the data-path address is missing from the host.
     is_address_lost: bool,
     /// Route MTU for each peer.
     route_mtus: BTreeMap<Ipv4Addr, u32>,
@@ -74,15 +75,15 @@ struct Cache {
 }
 
 impl Underlay {
-    /// Reads the underlay state. Fails if the data-path address is not assigned to any host link.
-    pub async fn open(links: &Links, address: Ipv4Addr) -> Result<Self> {
+    /// Reads the underlay state.
+    pub async fn open(links: &Links, address: IpAddr) -> Result<Self> {
         let underlay = Self { cache: Mutex::new(Cache::new(address)) };
         underlay.mtu(links).await?;
         Ok(underlay)
     }
 
-    /// Changes the data-path address. Fails if the address is not assigned to any host link.
-    pub async fn set_address(&self, links: &Links, address: Ipv4Addr) -> Result<()> {
+    /// Changes the data-path address.
+    pub async fn set_address(&self, links: &Links, address: IpAddr) -> Result<()> {
         let mut cache = self.cache.lock().await;
         let mut new = Cache::new(address);
         self.refresh(links, &mut new).await?;
@@ -152,7 +153,13 @@ impl Underlay {
             }
         }
 
-        let (encapsulation, overhead) = encapsulation(table.encrypted);
+        let (encapsulation, mut overhead) = encapsulation(table.encrypted);
+        let uses_ipv6 =
+            cache.address.is_ipv6() || table.peers.iter().any(|peer| peer.underlay.is_ipv6());
+        if table.encrypted && uses_ipv6 {
+            overhead += IPV6_OVERHEAD;
+        }
+
         let max_mtu = path_mtu.saturating_sub(overhead).max(MIN_MTU);
         match table.mtu {
             Some(requested) if requested > max_mtu && is_new => {
@@ -177,28 +184,23 @@ impl Underlay {
             return Ok(());
         }
 
-        cache.watch.begin_read(links.ns(), Groups::HOST).await?;
+        let groups = if cache.address.is_ipv6() { Groups::HOST_AND_IPV6 } else { Groups::HOST };
+        cache.watch.begin_read(links.ns(), groups).await?;
         let host_links = links.list().await?;
-        let addresses = links.addresses().await?;
-        let index = addresses
-            .iter()
-            .find(|(_, address)| *address == cache.address)
-            .map(|(index, _)| *index);
+        let addresses = links.ns().run(address::list).await?;
+        let addresses = addresses.context(|| "list addresses".to_owned())?;
+        let index =
+            addresses.iter().find(|entry| entry.address == cache.address).map(|entry| entry.link);
+        let egress = egress_route(links, &host_links).await;
 
         let mtu = match index.and_then(|index| link_mtu(&host_links, index)) {
             Some(mtu) => mtu,
             // The address was removed but may return shortly, so keep the last known MTU.
             None if cache.mtu > 0 => cache.mtu,
-            None => {
-                let address = cache.address;
-                let message = format!(
-                    "data-path address {address} is not assigned to any interface on this host"
-                );
-                return Err(NetError::Invalid(message));
-            }
+            // The daemon must start without its address, so that `doctor` can report that.
+            None => egress.map_or(ETHERNET_MTU, |(mtu, _)| mtu),
         };
 
-        let egress = egress_route(links, &host_links).await;
         let data_path = match index {
             Some(index) if !cache.address.is_loopback() => find_interface(&host_links, index),
             _ => None,
@@ -224,7 +226,7 @@ impl Underlay {
 }
 
 impl Cache {
-    fn new(address: Ipv4Addr) -> Self {
+    fn new(address: IpAddr) -> Self {
         Self {
             address,
             watch: Watch::default(),
@@ -281,8 +283,10 @@ async fn read_route_mtus(links: &Links, cache: &mut Cache, peers: &[Peer]) -> Re
 
 /// Returns the smaller of the route MTU to the peer and the peer's link MTU.
 fn route_mtu(cache: &Cache, peer: &Peer) -> u32 {
-    let IpAddr::V4(to) = peer.underlay else { return cache.mtu };
-    let mtu = cache.route_mtus.get(&to).copied().unwrap_or(cache.mtu);
+    let mtu = match peer.underlay {
+        IpAddr::V4(to) => cache.route_mtus.get(&to).copied().unwrap_or(cache.mtu),
+        IpAddr::V6(_) => cache.mtu,
+    };
     peer.mtu.map_or(mtu, |peer_mtu| peer_mtu.min(mtu))
 }
 

@@ -5,7 +5,7 @@
 //! subnet. Default routes and routes created by this crate are ignored.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
@@ -74,7 +74,7 @@ impl NodeNet {
     }
 
     /// Returns the data-path address if it is no longer assigned to the host.
-    pub async fn lost_data_path_address(&self) -> Result<Option<Ipv4Addr>> {
+    pub async fn lost_data_path_address(&self) -> Result<Option<IpAddr>> {
         let _guard = self.inner.state.lock().await;
         let host = &self.inner.host;
         let is_lost = self.inner.underlay.is_address_lost(&host.links).await?;

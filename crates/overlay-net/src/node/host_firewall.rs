@@ -87,8 +87,9 @@ impl NodeNet {
     /// Returns the ports on which this node receives traffic from other nodes.
     async fn listeners(&self, listen_addr: Option<SocketAddr>) -> Result<Vec<Listener>> {
         let state = self.inner.state.lock().await;
-        let address = self.inner.host.endpoint().address;
-        if address.is_loopback() {
+        // Only the rules for IPv4 are evaluated.
+        let address = self.inner.host.endpoint().ipv4();
+        if address.is_loopback() || address.is_unspecified() {
             return Ok(Vec::new());
         }
 

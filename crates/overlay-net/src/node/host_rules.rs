@@ -108,7 +108,7 @@ impl State {
             .filter(|record| record.vni != 0 && !record.encrypted);
         let endpoint = host.endpoint();
         Some(DataPath {
-            address: endpoint.address,
+            address: endpoint.ipv4(),
             nodes: self.peer_addresses.clone()?,
             unencrypted_port: endpoint.vxlan_port,
             encrypted_port: encrypted_port(endpoint.vxlan_port),

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_wireguard::protocol::Status;
+use swarm_wireguard::protocol::{Paths, Status};
 
 use super::NodeNet;
 use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::probe::{Probe, ProbeReport, Target};
-use crate::table::{Peer, require_ipv4};
+use crate::table::Peer;
 use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, encrypted_port};
 
 impl NodeNet {
@@ -19,7 +19,14 @@ impl NodeNet {
     /// Generates a new node key if there is a new secret, and returns the keys to distribute to the
     /// other nodes. Call this periodically so that superseded keys are dropped.
     pub async fn set_mesh(&self, mesh: &Mesh) -> Result<Vec<TunnelKey>> {
-        self.set_peer_addresses(mesh.peers.iter().map(|peer| peer.underlay).collect()).await?;
+        let mut addresses = BTreeSet::new();
+        for peer in &mesh.peers {
+            if let Some(IpAddr::V4(local_address)) = peer.endpoints.first() {
+                addresses.insert(*local_address);
+            }
+        }
+        self.set_peer_addresses(addresses).await?;
+
         self.inner.tunnel.set_mesh(self.inner.host.endpoint(), mesh, &self.inner.records).await
     }
 
@@ -30,10 +37,10 @@ impl NodeNet {
         self.inner.tunnel.delete_keys(&self.inner.records).await
     }
 
-    /// Changes the data-path address. `address` must be assigned to the host, or be a loopback
-    /// address if the node is not in a cluster. `vxlan_port` must be the same on all nodes.
+    /// Changes the data-path address. `address` is a loopback address if the node is not in a
+    /// cluster. `vxlan_port` must be the same on all nodes.
     pub async fn set_data_path(&self, address: IpAddr, vxlan_port: u16) -> Result<()> {
-        let endpoint = LocalEndpoint { address: require_ipv4("data path", address)?, vxlan_port };
+        let endpoint = LocalEndpoint { address, vxlan_port };
         let mut state = self.inner.state.lock().await;
         let host = &self.inner.host;
         if host.endpoint() == endpoint {
@@ -45,6 +52,11 @@ impl NodeNet {
         if endpoint.address.is_loopback() {
             self.inner.records.delete_nodes().await?;
             state.peer_addresses = None;
+        }
+
+        // The next change of the mesh repeats this, but it depends on reaching a manager.
+        if let Err(error) = self.inner.tunnel.set_address(address).await {
+            tracing::warn!(%error, "failed to pass the new address to the tunnel process");
         }
 
         // The VXLAN devices still use the old address, so force the next apply to read them from
@@ -70,6 +82,11 @@ impl NodeNet {
     /// this node has no encrypted networks.
     pub async fn tunnel_status(&self) -> Result<Option<Status>> {
         self.inner.tunnel.status().await
+    }
+
+    /// Returns the peers without a direct tunnel, once they differ from `known`. Cancel safe.
+    pub async fn wait_for_paths(&self, known: &Paths) -> Paths {
+        self.inner.tunnel.wait_for_paths(known).await
     }
 
     /// Waits until `swarmd-wireguard` exits. Applying any encrypted network restarts it.
@@ -100,7 +117,7 @@ impl NodeNet {
             vni: table.vni,
             mtu: network.record.mtu,
             node_address: table.node_address,
-            targets: table.peers.iter().filter_map(probe_target).collect(),
+            targets: table.peers.iter().map(probe_target).collect(),
             spoof_ports: [vxlan_port, encrypted_port(vxlan_port)],
         };
 
@@ -109,7 +126,6 @@ impl NodeNet {
     }
 }
 
-fn probe_target(peer: &Peer) -> Option<Target> {
-    let underlay = require_ipv4("data path", peer.underlay).ok()?;
-    Some(Target { node_id: peer.id.clone(), underlay, node_address: peer.node_address })
+fn probe_target(peer: &Peer) -> Target {
+    Target { node_id: peer.id.clone(), underlay: peer.underlay, node_address: peer.node_address }
 }

@@ -31,7 +31,7 @@ impl NodeNet {
     /// restored without interruption. To verify and repair them, call [`NodeNet::apply`] for each
     /// network and then [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
-        let address = require_ipv4("data path", config.data_path_address)?;
+        let address = config.data_path_address;
         let host_ns = match &config.host_netns {
             Some(path) => NetNs::open(path)?,
             None => NetNs::current()?,

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use swarm_wireguard::keyring::{Keyring, KeyringEntry, NodeKey, Secret, shared_key};
 use swarm_wireguard::protocol;
@@ -27,8 +27,7 @@ pub(super) fn desired_mesh(
     for peer in &mesh.peers {
         peers.push(protocol::Peer {
             id: peer.id.clone(),
-            address: peer.underlay,
-            port,
+            endpoints: peer.endpoints.iter().map(|ip| SocketAddr::new(*ip, port)).collect(),
             key_pairs: key_pairs(&mesh.secrets, keyring, &local_keys, peer, now),
         });
     }

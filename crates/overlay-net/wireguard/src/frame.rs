@@ -6,6 +6,7 @@ pub mod checksum;
 pub mod coalesce;
 pub mod ethernet;
 mod layout;
+pub mod probe;
 pub mod segment;
 pub mod virtio_net;
 pub mod vxlan;

@@ -6,7 +6,8 @@
 //! - [`protocol`]: control requests and responses.
 //! - [`process`]: threads that forward packets between TAP devices and the UDP socket.
 //! - [`frame`]: frame segmentation, coalescing and encapsulation.
-//! - [`mesh`]: WireGuard tunnels to the other nodes.
+//! - [`mesh`]: WireGuard tunnels to the other nodes, and the routes that they take.
+//! - [`relay`]: the format of the datagrams that another node forwards.
 //! - [`network`]: MAC address lookup and source address filtering.
 //! - [`key`], [`keyring`]: node keys and key rotation.
 //!
@@ -22,12 +23,15 @@ pub mod mesh;
 pub mod network;
 pub mod process;
 pub mod protocol;
+pub mod relay;
 mod udp;
 
 pub use udp::max_gso_size;
 
 /// Per-packet overhead of WireGuard over UDP and IPv4, in bytes.
 pub const WIREGUARD_OVERHEAD: u32 = 20 + 8 + 32;
+/// Additional overhead of WireGuard over IPv6, in bytes.
+pub const IPV6_OVERHEAD: u32 = 20;
 /// Per-packet overhead of VXLAN over IPv4, in bytes.
 pub const VXLAN_OVERHEAD: u32 = 20 + 8 + 8 + 14;
 

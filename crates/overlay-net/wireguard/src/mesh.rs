@@ -3,10 +3,11 @@
 //! session, so key rotation loses no packets.
 
 mod peer;
+pub mod route;
 mod tunnel;
 
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use boringtun::noise::handshake::parse_handshake_anon;
@@ -18,6 +19,7 @@ pub use self::peer::Peer;
 pub use self::tunnel::{Decrypted, OVERHEAD, Tunnel, TunnelGuard};
 use crate::key::{KEY_LEN, PrivateKey, PublicKey};
 use crate::protocol;
+use crate::relay::Tag;
 
 /// Handshake rate above which senders must prove ownership of their address with a cookie.
 const HANDSHAKES_PER_SECOND: u64 = 200;
@@ -41,11 +43,14 @@ pub struct Mesh {
     /// Digest of the configuration from which the mesh was built.
     pub digest: u64,
     pub port: u16,
-    pub address: Option<Ipv4Addr>,
+    pub address: Option<IpAddr>,
     pub vxlan_port: u16,
     keys: Vec<Arc<LocalKey>>,
     /// Peers by node ID. Addresses are self-reported, so they cannot identify a node.
     peers: HashMap<String, Arc<Peer>>,
+    /// The peers in the order of the configuration, which is their preference as relays.
+    ordered: Vec<Arc<Peer>>,
+    by_tag: HashMap<Tag, Vec<Arc<Peer>>>,
     /// Tunnels by index.
     tunnels: HashMap<u32, (Arc<Peer>, Arc<Tunnel>)>,
 }
@@ -94,15 +99,61 @@ impl Mesh {
             for tunnel in &peer.tunnels {
                 mesh.tunnels.insert(tunnel.index, (peer.clone(), tunnel.clone()));
             }
+            mesh.ordered.push(peer.clone());
+            mesh.by_tag.entry(peer.tag).or_default().push(peer.clone());
             mesh.peers.insert(peer.id.clone(), peer);
         }
 
         mesh
     }
 
-    /// Returns all peers.
+    /// Returns all peers, starting with the best relays.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<Peer>> {
-        self.peers.values()
+        self.ordered.iter()
+    }
+
+    /// Returns the peers that a datagram with `tag` may be meant for.
+    pub fn peers_with_tag(&self, tag: Tag) -> &[Arc<Peer>] {
+        self.by_tag.get(&tag).map_or(&[][..], Vec::as_slice)
+    }
+
+    /// Returns the addresses of the peers that can serve as relays, best first.
+    pub fn relay_addresses(&self) -> Vec<SocketAddr> {
+        self.peers().filter_map(|peer| peer.routes().relay_address()).collect()
+    }
+
+    /// Returns the peer that sends from `address`.
+    pub fn peer_at(&self, address: SocketAddr) -> Option<&Arc<Peer>> {
+        self.peers().find(|peer| peer.routes().sends_from(address))
+    }
+
+    /// Requests a check of all routes that have been in use.
+    pub fn recheck_routes(&self) {
+        for peer in self.peers() {
+            peer.routes().recheck();
+        }
+    }
+
+    /// Returns the peers that have no direct route.
+    pub fn paths(&self) -> protocol::Paths {
+        let mut paths = protocol::Paths::default();
+        for peer in self.peers() {
+            let routes = peer.routes();
+            let is_unreachable = routes.is_unreachable();
+            let current = routes.current();
+            drop(routes);
+
+            if is_unreachable {
+                paths.unreachable.insert(peer.id.clone());
+            } else if let Some(route) = current.filter(|route| route.is_relayed) {
+                let relay = match self.peer_at(route.address) {
+                    Some(relay) => relay.id.clone(),
+                    None => route.address.to_string(),
+                };
+                paths.relayed.insert(peer.id.clone(), relay);
+            }
+        }
+        paths
     }
 
     /// Returns the peer with the given node ID.
@@ -181,11 +232,6 @@ impl Mesh {
         let noop_limiter = Arc::new(RateLimiter::new(&x25519_public, u64::MAX));
         Arc::new(LocalKey { public, secret, x25519_public, limiter, noop_limiter })
     }
-}
-
-/// Returns the peer's endpoint as configured by the managers.
-fn configured_endpoint(peer: &protocol::Peer) -> SocketAddr {
-    SocketAddr::V4(SocketAddrV4::new(peer.address, peer.port))
 }
 
 #[cfg(test)]

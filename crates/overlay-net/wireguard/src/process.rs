@@ -3,6 +3,7 @@
 //! immutable configuration that requests replace atomically.
 
 mod listen;
+mod paths;
 mod receive;
 mod tap;
 mod timers;
@@ -15,17 +16,19 @@ use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 
+use self::paths::SharedPaths;
 use self::tap::Tap;
+use self::timers::Timers;
 use self::worker::Workers;
 use crate::counters::DropCounters;
-use crate::mesh::Mesh;
+use crate::mesh::{Mesh, Peer};
 use crate::network::Network;
 use crate::protocol::{self, NetworkStatus, Request, Status};
 use crate::udp;
@@ -73,6 +76,8 @@ pub(crate) struct Process {
     socket: ArcSwapOption<UdpSocket>,
     workers: Workers,
     pub drops: DropCounters,
+    paths: SharedPaths,
+    timer_thread: OnceLock<Thread>,
     /// Most recently allocated tunnel index.
     last_tunnel_index: Mutex<u32>,
     // Serializes configuration changes.
@@ -141,6 +146,8 @@ impl Process {
             socket: ArcSwapOption::empty(),
             workers: Workers::new()?,
             drops: DropCounters::default(),
+            paths: SharedPaths::default(),
+            timer_thread: OnceLock::new(),
             // Start at a random index, because peers may still send to the tunnels of a previous
             // process.
             last_tunnel_index: Mutex::new(rand::random()),
@@ -165,6 +172,27 @@ impl Process {
         self.stopped.load(Ordering::Relaxed)
     }
 
+    /// Requests a check of the route to a peer, because it is in use.
+    fn check_route(&self, peer: &Peer) {
+        let is_new = peer.routes().request_check();
+        if is_new {
+            self.wake_timers();
+        }
+    }
+
+    /// Like [`Self::check_route`], but only for a peer that has been in contact. Other nodes must
+    /// not be able to make this one report a peer that has no reason to answer.
+    fn recheck_route(&self, peer: &Peer) {
+        peer.routes().recheck();
+        self.wake_timers();
+    }
+
+    fn wake_timers(&self) {
+        if let Some(thread) = self.timer_thread.get() {
+            thread.unpark();
+        }
+    }
+
     /// Removes a TAP device that was deleted from the kernel.
     fn remove_deleted_tap(&self, tap: &Tap) {
         let _guard = self.update_lock.lock();
@@ -181,13 +209,17 @@ impl Process {
 
     /// Handles a daemon request and the file descriptor that accompanied it.
     pub fn handle(&self, request: Request, file: Option<OwnedFd>) -> Status {
+        if let Request::WaitForPaths(known) = &request {
+            return Status { paths: self.paths.wait_for_change(known), ..Status::default() };
+        }
+
         let error = self.apply(request, file).err().map(|error| error.to_string());
         Status { error, ..self.status() }
     }
 
     fn apply(&self, request: Request, file: Option<OwnedFd>) -> Result<(), RequestError> {
         match request {
-            Request::Status => {}
+            Request::Status | Request::WaitForPaths(_) => {}
             Request::Mesh(mesh) => self.set_mesh(&mesh)?,
             Request::Network(network) => self.set_network(network),
             Request::RemoveNetwork { vni } => self.remove_network(vni),
@@ -208,6 +240,7 @@ impl Process {
             self.workers.remove_tap(tap.vni, &tap.file);
         }
         self.socket.store(None);
+        self.wake_timers();
     }
 
     fn status(&self) -> Status {
@@ -227,6 +260,7 @@ impl Process {
             mesh: config.mesh.digest,
             networks,
             peers: config.mesh.peers().map(|peer| (peer.id.clone(), peer.status())).collect(),
+            paths: self.paths.get(),
             dropped: self.drops.read(),
             error: None,
         }
@@ -257,9 +291,13 @@ impl Process {
         let networks = config.networks.clone();
         self.config.store(Arc::new(Config { mesh: mesh.clone(), networks }));
 
-        for peer in mesh.peers() {
-            timers::start_handshakes(self, peer);
+        if mesh.address != config.mesh.address {
+            mesh.recheck_routes();
         }
+        if let Some(socket) = self.socket() {
+            Timers::new(&mesh, &socket).start_handshakes();
+        }
+        self.wake_timers();
         Ok(())
     }
 

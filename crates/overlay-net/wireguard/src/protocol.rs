@@ -1,9 +1,9 @@
 //! JSON control protocol between the daemon and the WireGuard process. Responses contain digests of
 //! the current configuration, so that the daemon only sends changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, SocketAddr};
 
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
@@ -14,13 +14,16 @@ use crate::key::{PrivateKey, PublicKey, SharedKey};
 /// File name of the control socket.
 pub const SOCKET_NAME: &str = "control.sock";
 /// Protocol version. The daemon replaces a process that reports a different version.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// A control request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Returns the status without changing anything.
     Status,
+    /// Responds when the paths differ from the given ones, or after a minute. Only the `paths` of
+    /// the response are set.
+    WaitForPaths(Paths),
     /// Configures the peers and keys.
     Mesh(Mesh),
     /// Creates or updates a network.
@@ -56,10 +59,22 @@ pub struct Status {
     pub networks: BTreeMap<u32, NetworkStatus>,
     /// Peers by node ID.
     pub peers: BTreeMap<String, PeerStatus>,
+    /// The peers without a direct route. Older versions omit it.
+    #[serde(default)]
+    pub paths: Paths,
     /// Number of frames dropped since startup, by reason.
     pub dropped: BTreeMap<String, u64>,
     /// Error message, if the request was rejected.
     pub error: Option<String>,
+}
+
+/// The peers that this node does not reach directly, by node ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Paths {
+    /// Peers that answer no probes on any route.
+    pub unreachable: BTreeSet<String>,
+    /// The relay of each peer that has one: a node ID, or an address if the node is unknown.
+    pub relayed: BTreeMap<String, String>,
 }
 
 /// Status of a single network.
@@ -74,7 +89,7 @@ pub struct NetworkStatus {
 /// Status of the tunnel to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Most recent source address and port of the peer, or the configured endpoint.
+    /// Address and port to which packets are sent. They belong to the peer or to its relay.
     pub endpoint: String,
     /// Local and remote public keys of the active session, if any.
     pub keys: Option<(PublicKey, PublicKey)>,
@@ -100,13 +115,14 @@ pub struct TrafficCounters {
 pub struct Mesh {
     /// UDP listen port.
     pub port: u16,
-    /// Local data path address, used as the source address of tunneled VXLAN packets.
-    pub address: Ipv4Addr,
+    /// Local data path address. When it changes, all routes are checked, which also shows the
+    /// peers the new address.
+    pub address: IpAddr,
     /// UDP port for tunneled VXLAN packets.
     pub vxlan_port: u16,
     /// Private keys of the local node.
     pub keys: Vec<PrivateKey>,
-    /// Remote nodes.
+    /// Remote nodes, starting with the best relays.
     pub peers: Vec<Peer>,
 }
 
@@ -115,10 +131,9 @@ pub struct Mesh {
 pub struct Peer {
     /// Node ID.
     pub id: String,
-    /// Data path address.
-    pub address: Ipv4Addr,
-    /// UDP listen port. Overridden if the peer sends from a different port.
-    pub port: u16,
+    /// Addresses at which the node may be reachable, best first. They need not be unique or true,
+    /// because only the holder of the node's key can answer there.
+    pub endpoints: Vec<SocketAddr>,
     /// Allowed key pairs, in order of preference.
     pub key_pairs: Vec<KeyPair>,
 }

@@ -2,15 +2,16 @@
 //! sized datagrams per system call.
 
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg, sendmsg, setsockopt,
+    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt,
     sockopt,
 };
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 /// Maximum number of datagrams per system call (`UDP_MAX_SEGMENTS` on the oldest kernels).
 const MAX_SEGMENTS: usize = 64;
@@ -78,10 +79,13 @@ impl GsoBatches {
     }
 }
 
-/// Binds the socket to the wildcard address. The kernel selects the source address based on the
-/// route to the peer.
+/// Binds the socket to the wildcard address of IPv4 and, if the kernel supports it, IPv6. The kernel
+/// selects the source address based on the route to the peer.
 pub fn bind(port: u16) -> io::Result<UdpSocket> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    let socket = match bind_dual_stack(port) {
+        Err(rustix::io::Errno::AFNOSUPPORT) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?,
+        result => result?,
+    };
     setsockopt(&socket, sockopt::UdpGroSegment, &true)?;
 
     let force_result = setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER_SIZE)
@@ -94,11 +98,19 @@ pub fn bind(port: u16) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
+fn bind_dual_stack(port: u16) -> rustix::io::Result<UdpSocket> {
+    let flags = SocketFlags::CLOEXEC;
+    let socket = rustix::net::socket_with(AddressFamily::INET6, SocketType::DGRAM, flags, None)?;
+    rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))?;
+    Ok(UdpSocket::from(socket))
+}
+
 /// Sends `bytes` as datagrams of `size` bytes; the last may be shorter. Falls back to individual
 /// sends if the kernel rejects the batch. Returns whether all datagrams were sent.
 pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bool {
-    let SocketAddr::V4(to) = to else { return false };
-    let address = SockaddrIn::from(to);
+    // Linux accepts an IPv4 address on a dual-stack socket.
+    let address = SockaddrStorage::from(to);
 
     if bytes.len() > size
         && let Ok(segment) = u16::try_from(size)
@@ -137,7 +149,7 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
     let mut control = cmsg_space!(i32);
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
-    let received = recvmsg::<SockaddrIn>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
+    let received = recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
 
     let message = match received {
         Ok(message) => message,
@@ -145,8 +157,7 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
         Err(error) => return Err(error.into()),
     };
 
-    let Some(from) = message.address else { return Ok(None) };
-    let from = SocketAddrV4::new(from.ip(), from.port());
+    let Some(from) = message.address.as_ref().and_then(to_canonical) else { return Ok(None) };
 
     // Without a GRO control message, the buffer holds a single datagram.
     let mut size = message.bytes;
@@ -161,8 +172,17 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
     Ok(Some(GroBatch {
         length: message.bytes,
         datagram_size: size.max(1),
-        from: SocketAddr::V4(from),
+        from,
     }))
+}
+
+/// Converts a sender's address. A dual-stack socket reports IPv4 senders as mapped IPv6 addresses.
+fn to_canonical(address: &SockaddrStorage) -> Option<SocketAddr> {
+    if let Some(v4) = address.as_sockaddr_in() {
+        return Some(SocketAddr::from((v4.ip(), v4.port())));
+    }
+    let v6 = address.as_sockaddr_in6()?;
+    Some(SocketAddr::new(IpAddr::V6(v6.ip()).to_canonical(), v6.port()))
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ async fn rejoining_node_gets_new_keys() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];
     let secrets = vec![Secret { epoch: 1, secret: [7; 32].into() }];
-    let mesh = Mesh { secrets, peers: vec![] };
+    let mesh = Mesh { secrets, ..Mesh::default() };
     let before = host.net.set_mesh(&mesh).await.unwrap();
     let restarted = NodeNet::open(host.config.clone()).await.unwrap();
     assert_eq!(restarted.set_mesh(&mesh).await.unwrap(), before);

@@ -83,8 +83,8 @@ impl TestCluster {
             let peers = (0..self.hosts.len()).filter(|n| *n != host_index).map(underlay_address);
             let addresses = peers.chain(extra_nodes.iter().copied());
             let peer =
-                |underlay: Ipv4Addr| MeshPeer { id: underlay.to_string(), underlay, keys: vec![] };
-            let mesh = Mesh { secrets: vec![], peers: addresses.map(peer).collect() };
+                |underlay: Ipv4Addr| MeshPeer { id: underlay.to_string(), endpoints: vec![underlay.into()], keys: vec![] };
+            let mesh = Mesh { peers: addresses.map(peer).collect(), ..Mesh::default() };
             host.net.set_mesh(&mesh).await.unwrap();
         }
     }
@@ -150,18 +150,18 @@ impl TestCluster {
         let secret = Secret { epoch: 1, secret: [7; 32].into() };
         let mut peers = vec![];
         for (number, host) in self.hosts.iter().enumerate() {
-            let without_peers = Mesh { secrets: vec![secret.clone()], peers: vec![] };
+            let without_peers = Mesh { secrets: vec![secret.clone()], ..Mesh::default() };
             let keys = host.net.set_mesh(&without_peers).await.unwrap();
             peers.push(MeshPeer {
                 id: format!("host{number}"),
-                underlay: underlay_address(number),
+                endpoints: vec![underlay_address(number).into()],
                 keys,
             });
         }
         for (number, host) in self.hosts.iter().enumerate() {
             let mut peers = peers.clone();
             peers.remove(number);
-            host.net.set_mesh(&Mesh { secrets: vec![secret.clone()], peers }).await.unwrap();
+            host.net.set_mesh(&Mesh { secrets: vec![secret.clone()], peers, is_relay: false }).await.unwrap();
             let socket = host.config.run_dir.join("net/tunnel").join(SOCKET_NAME);
             let serve = move || {
                 let process_socket = socket.clone();

@@ -36,6 +36,16 @@ pub struct Endpoints {
     pub port: u16,
 }
 
+impl Endpoints {
+    /// Returns the endpoints of every packet in a tunnel. The keys identify the two nodes, whose
+    /// own addresses may change, be translated, or be IPv6.
+    pub fn in_tunnel(port: u16) -> Self {
+        let source = Ipv4Addr::new(169, 254, 0, 1);
+        let destination = Ipv4Addr::new(169, 254, 0, 2);
+        Self { source, destination, port }
+    }
+}
+
 /// Encapsulation parameters for outgoing frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encapsulation {

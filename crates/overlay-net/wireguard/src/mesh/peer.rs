@@ -1,22 +1,20 @@
-//! A peer's endpoint and tunnels.
+//! A peer's routes and tunnels.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::UdpSocket;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-use super::configured_endpoint;
+use super::route::{Route, Routes};
 use super::tunnel::Tunnel;
 use crate::counters::Counter;
-use crate::protocol;
+use crate::relay::{Hop, Tag};
+use crate::{protocol, udp};
 
 /// Another node in the mesh.
 pub struct Peer {
     pub id: String,
-    /// Data-path address.
-    pub address: Ipv4Addr,
-    /// Endpoint configured by the managers.
-    configured: SocketAddr,
+    pub tag: Tag,
     /// Tunnels in order of key pair preference.
     pub tunnels: Vec<Arc<Tunnel>>,
     state: Arc<PeerState>,
@@ -24,35 +22,30 @@ pub struct Peer {
 
 /// Peer state that is preserved across reconfiguration.
 struct PeerState {
-    // Written when the peer's source address changes, and read once per batch.
-    endpoint: Mutex<SocketAddr>,
+    // Locked once per batch of packets. No other lock is taken while it is held.
+    routes: Mutex<Routes>,
     sent: Counter,
     received: Counter,
 }
 
 impl Peer {
-    /// Creates a peer. Keeps the endpoint of `old` unless the configured address has changed.
+    /// Creates a peer that keeps the routes and counters of `old`.
     pub(super) fn new(
         desired: &protocol::Peer,
         tunnels: Vec<Arc<Tunnel>>,
         old: Option<&Peer>,
     ) -> Self {
-        let configured = configured_endpoint(desired);
         let state = match old {
             Some(old) => old.state.clone(),
             None => Arc::new(PeerState {
-                endpoint: Mutex::new(configured),
+                routes: Mutex::new(Routes::new(desired.endpoints.clone())),
                 sent: Counter::default(),
                 received: Counter::default(),
             }),
         };
+        state.routes.lock().set_endpoints(&desired.endpoints);
 
-        let peer =
-            Self { id: desired.id.clone(), address: desired.address, configured, tunnels, state };
-        if old.is_some_and(|old| old.configured != configured) {
-            peer.set_endpoint(configured);
-        }
-        peer
+        Self { id: desired.id.clone(), tag: Tag::of(&desired.id), tunnels, state }
     }
 
     /// Returns the tunnel for a key pair.
@@ -66,19 +59,17 @@ impl Peer {
         self.tunnels.iter().find(|tunnel| tunnel.is_ready()).or(self.tunnels.first())
     }
 
-    /// Returns the endpoint configured by the managers.
-    pub fn configured_endpoint(&self) -> SocketAddr {
-        self.configured
+    pub fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.state.routes.lock()
     }
 
-    /// Returns the current endpoint for outgoing packets.
-    pub fn endpoint(&self) -> SocketAddr {
-        *self.state.endpoint.lock()
-    }
-
-    /// Sets the endpoint to the source of an authenticated datagram.
-    pub fn set_endpoint(&self, from: SocketAddr) {
-        *self.state.endpoint.lock() = from;
+    /// Sends one WireGuard message on `route`. A failure is equivalent to packet loss.
+    pub fn send(&self, socket: &UdpSocket, route: Route, message: &[u8]) {
+        let mut datagram = message.to_vec();
+        if route.is_relayed {
+            Hop::ToRelay(self.tag).mark(&mut datagram);
+        }
+        udp::send(socket, route.address, &datagram, datagram.len());
     }
 
     pub fn sent(&self) -> &Counter {
@@ -91,8 +82,9 @@ impl Peer {
 
     pub fn status(&self) -> protocol::PeerStatus {
         let ready_tunnel = self.tunnels.iter().find(|tunnel| tunnel.is_ready());
+        let route = self.routes().current();
         protocol::PeerStatus {
-            endpoint: self.endpoint().to_string(),
+            endpoint: route.map(|route| route.address.to_string()).unwrap_or_default(),
             keys: ready_tunnel.map(|tunnel| (tunnel.local_key, tunnel.peer_key)),
             handshake_age: ready_tunnel
                 .and_then(|tunnel| tunnel.lock().handshake_age())

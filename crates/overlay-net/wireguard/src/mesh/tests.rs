@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use super::route::Route;
 use super::*;
 use crate::key::{PrivateKey, SharedKey};
 
@@ -25,20 +26,19 @@ fn mesh(old: &Mesh, node: u8, local_keys: &[u8], peer_keys: &[u8]) -> Mesh {
         keys: local_keys.iter().map(key).collect(),
         peers: vec![protocol::Peer {
             id: format!("node{other}"),
-            address: address(other),
-            port: 51820,
+            endpoints: vec![socket(other)],
             key_pairs: pairs.map(pair).collect(),
         }],
     };
     old.reconfigured(&desired, || NEXT_INDEX.fetch_add(1, Ordering::Relaxed))
 }
 
-fn address(node: u8) -> Ipv4Addr {
-    Ipv4Addr::new(192, 0, 2, node)
+fn address(node: u8) -> IpAddr {
+    IpAddr::from([192, 0, 2, node])
 }
 
 fn socket(node: u8) -> SocketAddr {
-    SocketAddr::new(address(node).into(), 51820)
+    SocketAddr::new(address(node), 51820)
 }
 
 /// Returns an IPv4 packet with a valid length field.
@@ -63,7 +63,7 @@ fn receive(mesh: &Mesh, from: u8, datagram: &[u8]) -> (Vec<String>, Vec<Vec<u8>>
         return (payloads, replies);
     };
     let (mut session, mut out) = (tunnel.lock(), [0; 2000 + OVERHEAD]);
-    match session.decrypt(address(from).into(), datagram, &mut out) {
+    match session.decrypt(address(from), datagram, &mut out) {
         Decrypted::Packet(p) => payloads.push(String::from_utf8_lossy(&p[20..]).into_owned()),
         Decrypted::Reply(bytes) => {
             replies.push(bytes.to_vec());
@@ -122,8 +122,7 @@ fn rejects_unknown_peer_and_wrong_secret() {
         keys: vec![PrivateKey::new([1; 32])],
         peers: vec![protocol::Peer {
             id: "node2".into(),
-            address: address(2),
-            port: 51820,
+            endpoints: vec![socket(2)],
             key_pairs: vec![protocol::KeyPair {
                 local: key(1),
                 peer: key(2),
@@ -163,10 +162,10 @@ fn staggered_key_rotation_loses_no_packets() {
 #[test]
 fn roamed_endpoint_survives_reconfiguration() {
     let a = mesh(&Mesh::default(), 1, &[1], &[2]);
-    let roamed: SocketAddr = "198.51.100.7:4000".parse().unwrap();
-    a.peers().next().unwrap().set_endpoint(roamed);
+    let roamed = Route::direct("198.51.100.7:4000".parse().unwrap());
+    a.peers().next().unwrap().routes().record_arrival(roamed);
     let reconfigured = mesh(&a, 1, &[11, 1], &[2]);
-    assert_eq!(reconfigured.peers().next().unwrap().endpoint(), roamed);
+    assert_eq!(reconfigured.peers().next().unwrap().routes().current(), Some(roamed));
     assert_eq!(Mesh::default().reconfigured(&empty_config(2), || 1).peers().count(), 0);
 }
 
@@ -178,7 +177,7 @@ fn duplicate_peer_address_does_not_hijack_tunnel() {
         let shared_key = SharedKey::derive(&[7; 32], &local, &peer);
         let key_pairs = vec![protocol::KeyPair { local, peer, shared_key }];
         // Both nodes claim the same address.
-        protocol::Peer { id: format!("node{node}"), address: address(2), port: 51820, key_pairs }
+        protocol::Peer { id: format!("node{node}"), endpoints: vec![socket(2)], key_pairs }
     };
     for peers in [vec![peer(2), peer(3)], vec![peer(3), peer(2)]] {
         let desired = protocol::Mesh { keys: vec![key(1)], peers, ..empty_config(1) };

@@ -150,6 +150,14 @@ impl TunnelGuard<'_> {
         }
     }
 
+    /// Starts a handshake, and abandons one that is in progress.
+    pub fn restart_handshake<'b>(&mut self, out: &'b mut [u8]) -> Option<&'b [u8]> {
+        match self.tunn.format_handshake_initiation(out, true) {
+            TunnResult::WriteToNetwork(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
     pub fn handshake_age(&self) -> Option<Duration> {
         self.tunn.time_since_last_handshake()
     }

@@ -1,5 +1,5 @@
 //! Receive path: decrypts packets from peers, validates their source addresses, coalesces them and
-//! writes them to TAP devices.
+//! writes them to TAP devices. It also answers probes, and forwards datagrams as a relay.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
@@ -9,9 +9,12 @@ use super::{Config, Process};
 use crate::counters::DropReason;
 use crate::frame::coalesce::Coalescer;
 use crate::frame::ethernet::read_bytes;
+use crate::frame::probe::{self, Probe};
 use crate::frame::virtio_net::Header;
 use crate::frame::vxlan::{self, Endpoints, InnerFrame};
+use crate::mesh::route::Route;
 use crate::mesh::{Decrypted, Incoming, OVERHEAD, Peer, Tunnel, TunnelGuard};
+use crate::relay::{Hop, Tag};
 use crate::udp;
 
 /// Maximum number of bytes received per call.
@@ -49,7 +52,7 @@ impl<'a> Receiver<'a> {
         for _ in 0..max_batches {
             match udp::receive(self.socket, &mut buffer) {
                 Ok(Some(received)) => {
-                    let bytes = &buffer[..received.length];
+                    let bytes = &mut buffer[..received.length];
                     self.handle_batch(bytes, received.datagram_size, received.from);
                     if received.length > SMALL_FRAME_SIZE {
                         break;
@@ -63,15 +66,63 @@ impl<'a> Receiver<'a> {
         self.buffers.received = buffer;
     }
 
-    /// Processes a batch of datagrams of `datagram_size` bytes each.
-    fn handle_batch(&mut self, bytes: &[u8], datagram_size: usize, from: SocketAddr) {
+    /// Processes a batch of datagrams of `size` bytes each. A relay's batch can mix its own
+    /// datagrams with those that it forwards.
+    fn handle_batch(&mut self, mut bytes: &mut [u8], size: usize, from: SocketAddr) {
+        while !bytes.is_empty() {
+            let hop = Hop::of(&bytes[..size.min(bytes.len())]);
+            let count = bytes.chunks(size).take_while(|datagram| Hop::of(datagram) == hop).count();
+            let length = (count * size).min(bytes.len());
+            let (same_hop, rest) = std::mem::take(&mut bytes).split_at_mut(length);
+            bytes = rest;
+
+            match hop {
+                Hop::Direct => self.handle_datagrams(same_hop, size, Route::direct(from)),
+                Hop::ToRelay(tag) => self.forward(same_hop, size, from, tag),
+                Hop::FromRelay => {
+                    mark_all(same_hop, size, Hop::Direct);
+                    self.handle_datagrams(same_hop, size, Route::relayed(from));
+                }
+            }
+        }
+    }
+
+    /// Forwards the datagrams of one peer to another. Those of unknown senders are dropped, or the
+    /// relay would be a way into the networks behind its peers' routers.
+    fn forward(&self, bytes: &mut [u8], size: usize, from: SocketAddr, tag: Tag) {
+        let config = self.process.config();
+        let receivers = config.mesh.peers_with_tag(tag);
+        if receivers.is_empty() || config.mesh.peer_at(from).is_none() {
+            self.process.drops.increment(DropReason::Unauthenticated);
+            return;
+        }
+
+        mark_all(bytes, size, Hop::FromRelay);
+        for receiver in receivers {
+            let address = receiver.routes().forwarding_address();
+            let Some(address) = address else {
+                self.process.drops.increment(DropReason::UnknownPeer);
+                continue;
+            };
+            if !udp::send(self.socket, address, bytes, size) {
+                self.process.drops.increment(DropReason::SendError);
+            }
+            self.process.recheck_route(receiver);
+        }
+    }
+
+    /// Processes the datagrams for this node that arrived on one route.
+    fn handle_datagrams(&mut self, bytes: &[u8], datagram_size: usize, from: Route) {
         let config = self.process.config();
         let mut datagrams = bytes.chunks(datagram_size).peekable();
         while let Some(first) = datagrams.next() {
-            let (peer, tunnel) = match config.mesh.classify(first, from) {
+            let (peer, tunnel) = match config.mesh.classify(first, from.address) {
                 Incoming::Tunnel(peer, tunnel) => (peer, tunnel),
                 Incoming::Cookie(cookie) => {
-                    udp::send(self.socket, from, &cookie, cookie.len());
+                    // The sender of a relayed handshake is unknown here. It will try again.
+                    if !from.is_relayed {
+                        udp::send(self.socket, from.address, &cookie, cookie.len());
+                    }
                     continue;
                 }
                 Incoming::Unknown => {
@@ -94,7 +145,7 @@ impl<'a> Receiver<'a> {
         peer: &Peer,
         tunnel: &Tunnel,
         datagrams: impl Iterator<Item = &'d [u8]>,
-        from: SocketAddr,
+        from: Route,
     ) {
         self.buffers.packets.clear();
         let mut session = tunnel.lock();
@@ -102,22 +153,25 @@ impl<'a> Receiver<'a> {
 
         let mut start = 0;
         let mut is_authentic = false;
+        let mut probes = Vec::new();
         for datagram in datagrams {
             let needed = start + datagram.len() + OVERHEAD;
             if self.buffers.decrypted.len() < needed {
                 self.buffers.decrypted.resize(needed + MAX_BATCH_SIZE, 0);
             }
 
-            match session.decrypt(from.ip(), datagram, &mut self.buffers.decrypted[start..]) {
-                Decrypted::Packet(packet) => {
-                    let end = start + packet.len();
-                    self.buffers.packets.push(start..end);
-                    start = end;
-                }
+            let out = &mut self.buffers.decrypted[start..];
+            match session.decrypt(from.address.ip(), datagram, out) {
+                Decrypted::Packet(packet) => match Probe::parse(packet) {
+                    Some(probe) => probes.push(probe),
+                    None => {
+                        let end = start + packet.len();
+                        self.buffers.packets.push(start..end);
+                        start = end;
+                    }
+                },
                 Decrypted::Empty => {}
-                Decrypted::Reply(bytes) => {
-                    udp::send(self.socket, from, bytes, bytes.len());
-                }
+                Decrypted::Reply(bytes) => peer.send(self.socket, from, bytes),
                 Decrypted::Rejected => {
                     self.process.drops.increment(DropReason::Unauthenticated);
                     continue;
@@ -126,32 +180,54 @@ impl<'a> Receiver<'a> {
             is_authentic = true;
         }
 
-        if !was_ready && tunnel.is_ready() {
-            self.send_queued(&mut session, from);
+        // A datagram that failed authentication must not affect the peer's route.
+        if !is_authentic {
+            return;
         }
-        drop(session);
+        if !was_ready && tunnel.is_ready() {
+            self.send_queued(&mut session, peer, from);
+        }
 
-        // Follow a peer whose address changes, such as one behind NAT. A datagram that failed
-        // authentication must not redirect the peer's traffic.
-        if is_authentic && peer.endpoint() != from {
-            tracing::info!(peer = peer.id, %from, "peer endpoint changed");
-            peer.set_endpoint(from);
+        let is_noteworthy = peer.routes().record_arrival(from);
+        if is_noteworthy || !self.buffers.packets.is_empty() {
+            self.process.check_route(peer);
+        }
+        for probe in probes {
+            self.handle_probe(probe, &mut session, peer, from);
+        }
+    }
+
+    fn handle_probe(&self, probe: Probe, session: &mut TunnelGuard<'_>, peer: &Peer, from: Route) {
+        match probe {
+            // The answer takes the route of the probe, so that it tests both directions.
+            Probe::Ping(id) => {
+                let mut out = [0; probe::LEN + OVERHEAD];
+                if let Some(answer) = session.encrypt(&Probe::Pong(id).to_bytes(), &mut out) {
+                    peer.send(self.socket, from, answer);
+                }
+            }
+            Probe::Pong(id) => {
+                let has_changed = peer.routes().record_answer(id);
+                if has_changed {
+                    let route = peer.routes().current();
+                    tracing::debug!(peer = peer.id, ?route, "confirmed route to peer");
+                    self.process.wake_timers();
+                }
+            }
         }
     }
 
     /// Sends the packets that were queued while there was no session.
-    fn send_queued(&self, session: &mut TunnelGuard<'_>, to: SocketAddr) {
+    fn send_queued(&self, session: &mut TunnelGuard<'_>, peer: &Peer, route: Route) {
         let mut out = vec![0; MAX_BATCH_SIZE + OVERHEAD];
         while let Some(bytes) = session.next_queued(&mut out) {
-            udp::send(self.socket, to, bytes, bytes.len());
+            peer.send(self.socket, route, bytes);
         }
     }
 
     /// Writes the decrypted packets to their networks' TAP devices.
     fn deliver(&self, config: &Config, peer: &Peer) {
-        let Some(destination) = config.mesh.address else { return };
-        let endpoints =
-            Endpoints { source: peer.address, destination, port: config.mesh.vxlan_port };
+        let endpoints = Endpoints::in_tunnel(config.mesh.vxlan_port);
         let packets = &self.buffers.packets;
         let mut frames = packets
             .iter()
@@ -214,6 +290,12 @@ impl<'a> Receiver<'a> {
         coalescer.flush(&mut write);
 
         total_bytes
+    }
+}
+
+fn mark_all(datagrams: &mut [u8], size: usize, hop: Hop) {
+    for datagram in datagrams.chunks_mut(size) {
+        hop.mark(datagram);
     }
 }
 

@@ -17,6 +17,7 @@ use crate::frame::segment::Segmenter;
 use crate::frame::virtio_net::{self, Header};
 use crate::frame::vxlan::{self, Encapsulation, Endpoints};
 use crate::mesh::{OVERHEAD, Peer};
+use crate::relay::Hop;
 use crate::udp::{self, GsoBatches};
 
 /// Headroom before each read, so that the VXLAN headers can overwrite the virtio header in place.
@@ -124,20 +125,21 @@ impl Sender {
         let network = config.networks.get(&vni).ok_or(DropReason::UnknownNetwork)?;
         let node = network.node_by_mac(destination_mac).ok_or(DropReason::UnknownDestination)?;
         let peer = config.mesh.peer(node).ok_or(DropReason::UnknownPeer)?;
-        let source = config.mesh.address.ok_or(DropReason::UnknownPeer)?;
+        let route = peer.routes().current().ok_or(DropReason::UnknownPeer)?;
+        process.check_route(peer);
 
         // All pending datagrams have the same destination.
-        let to = peer.endpoint();
+        let to = route.address;
         if self.destination != Some(to) {
             self.flush(process);
             self.destination = Some(to);
         }
 
-        let endpoints =
-            Endpoints { source, destination: peer.address, port: config.mesh.vxlan_port };
+        let endpoints = Endpoints::in_tunnel(config.mesh.vxlan_port);
         let partial_checksum = segmenter.partial_checksum();
         let encapsulation = Encapsulation { endpoints, vni, flow_hash, partial_checksum };
-        self.encrypt(&mut segmenter, peer, &encapsulation)?;
+        let hop = if route.is_relayed { Hop::ToRelay(peer.tag) } else { Hop::Direct };
+        self.encrypt(&mut segmenter, peer, &encapsulation, hop)?;
         peer.sent().add(segmenter.count(), length);
         Ok(())
     }
@@ -148,6 +150,7 @@ impl Sender {
         segmenter: &mut Segmenter<'_>,
         peer: &Peer,
         encapsulation: &Encapsulation,
+        hop: Hop,
     ) -> Result<(), DropReason> {
         let tunnel = peer.best_tunnel().ok_or(DropReason::UnknownPeer)?;
 
@@ -164,6 +167,7 @@ impl Sender {
                 session.encrypt(packet, &mut self.encrypted[self.encrypted_len..])
             {
                 let length = datagram.len();
+                hop.mark(&mut self.encrypted[self.encrypted_len..]);
                 self.batches.add(self.encrypted_len, length);
                 self.encrypted_len += length;
             }

@@ -1,7 +1,7 @@
 //! Tests with two local nodes that use Unix sockets instead of TAP devices.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
@@ -22,40 +22,55 @@ struct Node {
 }
 
 impl Node {
-    fn new(number: u8, ports: [u16; 2]) -> Self {
+    /// Starts a node on its port in `ports`. `listed_port` returns the port at which it looks for
+    /// each other node.
+    fn start(number: u8, ports: &[u16], listed_port: impl Fn(u8) -> u16) -> Self {
         let process = Arc::new(Process::new().unwrap());
         Workers::start(&process).unwrap();
-        let other = 3 - number;
-        let [local, peer] = [number, other].map(|n| PrivateKey::new([n; 32]));
-        let [local_public, peer_public] = [&local, &peer].map(PrivateKey::public);
-        let shared_key = SharedKey::derive(&[7; 32], &local_public, &peer_public);
+        let timer_process = process.clone();
+        thread::spawn(move || timers::run(&timer_process));
+
+        let key = |node: u8| PrivateKey::new([node; 32]);
+        let (mut peers, mut members) = (vec![], vec![]);
+        for other in (1..=ports.len() as u8).filter(|other| *other != number) {
+            let (local, peer) = (key(number).public(), key(other).public());
+            let shared_key = SharedKey::derive(&[7; 32], &local, &peer);
+            peers.push(protocol::Peer {
+                id: format!("node{other}"),
+                endpoints: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, listed_port(other)))],
+                key_pairs: vec![protocol::KeyPair { local, peer, shared_key }],
+            });
+            members.push(protocol::Member {
+                node: format!("node{other}"),
+                mac: mac(other),
+                addresses: vec![IpAddr::V4(overlay_ip(other))],
+            });
+        }
+
         let mesh = protocol::Mesh {
             port: ports[usize::from(number) - 1],
-            address: underlay_ip(number),
+            address: Ipv4Addr::LOCALHOST.into(),
             vxlan_port: 4789,
-            keys: vec![local],
-            peers: vec![protocol::Peer {
-                id: format!("node{other}"),
-                address: underlay_ip(other),
-                port: ports[usize::from(other) - 1],
-                key_pairs: vec![protocol::KeyPair {
-                    local: local_public,
-                    peer: peer_public,
-                    shared_key,
-                }],
-            }],
+            keys: vec![key(number)],
+            peers,
         };
-        let member = protocol::Member {
-            node: format!("node{other}"),
-            mac: mac(other),
-            addresses: vec![IpAddr::V4(overlay_ip(other))],
-        };
-        let (gateways, members) = (vec![], vec![member]);
-        let network = protocol::Network { vni: VNI, gateways, transit: false, members };
+        let network = protocol::Network { vni: VNI, gateways: vec![], transit: false, members };
         for request in [Request::Mesh(mesh), Request::Network(network)] {
             assert_eq!(process.handle(request, None).error, None);
         }
         Self { number, process }
+    }
+
+    fn new(number: u8, ports: [u16; 2]) -> Self {
+        Self::start(number, &ports, |other| ports[usize::from(other) - 1])
+    }
+
+    fn wait_for_paths(&self, is_expected: impl Fn(&protocol::Paths) -> bool) {
+        let start = Instant::now();
+        while !is_expected(&self.process.status().paths) {
+            assert!(start.elapsed() < TIMEOUT, "{:?}", self.process.status());
+            thread::sleep(RETRY_INTERVAL);
+        }
     }
 
     /// Attaches a fake TAP device and returns its container side.
@@ -85,10 +100,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.process.handle(Request::Stop, None);
     }
-}
-
-fn underlay_ip(node: u8) -> Ipv4Addr {
-    Ipv4Addr::new(127, 0, 0, node)
 }
 
 fn overlay_ip(node: u8) -> Ipv4Addr {
@@ -129,8 +140,8 @@ fn wait_closed(device: &UnixDatagram) {
     }
 }
 
-fn free_ports() -> [u16; 2] {
-    let sockets = [0, 0].map(|port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap());
+fn free_ports<const N: usize>() -> [u16; N] {
+    let sockets = [0; N].map(|port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap());
     sockets.map(|socket| socket.local_addr().unwrap().port())
 }
 
@@ -148,6 +159,27 @@ fn forwards_bidirectionally_and_replaces_device() {
     let status = first.process.handle(Request::RemoveNetwork { vni: VNI }, None);
     assert!(status.networks.is_empty());
     wait_closed(&replacement);
+}
+
+#[test]
+fn third_node_relays_until_it_stops() {
+    // The first two nodes have a wrong address for each other, where the test listens.
+    let eavesdropper = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let wrong_port = eavesdropper.local_addr().unwrap().port();
+    let ports = free_ports::<3>();
+    let relay = Node::start(3, &ports, |other| ports[usize::from(other) - 1]);
+    let listed_port = |other: u8| if other == 3 { ports[2] } else { wrong_port };
+    let [first, second] = [1, 2].map(|number| Node::start(number, &ports, listed_port));
+
+    let (local, remote) = (first.attach_device(7), second.attach_device(7));
+    send_until_received(&first, (&local, &remote), "there");
+    send_until_received(&second, (&remote, &local), "and back");
+    first.wait_for_paths(|paths| paths.relayed.get("node2").is_some_and(|id| id == "node3"));
+    assert_eq!(relay.process.status().peers["node1"].received.packets, 0);
+
+    drop(relay);
+    local.send(&first.frame("lost")).unwrap();
+    first.wait_for_paths(|paths| paths.unreachable.contains("node2"));
 }
 
 #[test]
