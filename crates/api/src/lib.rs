@@ -10,6 +10,7 @@ pub mod cow_arc;
 pub mod feature_gate;
 pub mod id;
 pub mod name;
+pub mod nat;
 pub mod object;
 pub mod outcome;
 pub mod problem;

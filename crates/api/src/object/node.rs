@@ -103,6 +103,53 @@ impl Node {
         })
     }
 
+    /// Returns the addresses at which other nodes may reach this one, best first: the local ones,
+    /// the configured public one, and the one from which it connects to the managers.
+    pub fn endpoints(&self) -> Vec<IpAddr> {
+        let Some(description) = &self.description else { return Vec::new() };
+        let candidates = [
+            description.data_path_addr.as_str(),
+            description.secondary_addr.as_str(),
+            description.public_addr.as_str(),
+            self.observed_addr(),
+        ];
+
+        let mut endpoints = Vec::new();
+        for address in candidates.iter().filter_map(|text| text.parse::<IpAddr>().ok()) {
+            if !endpoints.contains(&address) {
+                endpoints.push(address);
+            }
+        }
+        endpoints
+    }
+
+    /// Returns the address from which the node connects to the managers, or an empty string if that
+    /// is one of its own.
+    pub fn observed_addr(&self) -> &str {
+        self.status.as_ref().map_or("", |status| &status.observed_addr)
+    }
+
+    /// Returns the public address of a node behind NAT. The local addresses of two nodes are
+    /// comparable only if this is the same for both.
+    pub fn external_addr(&self) -> Option<&str> {
+        let configured = self.description.as_ref().map_or("", |d| d.public_addr.as_str());
+        [configured, self.observed_addr()].into_iter().find(|address| !address.is_empty())
+    }
+
+    /// Returns whether the node is behind NAT.
+    pub fn is_translated(&self) -> bool {
+        self.external_addr().is_some()
+    }
+
+    /// Returns whether a caller that connects from `remote_ip`, and has the local address
+    /// `data_path_addr`, is on this node's host. Several hosts can share a router's address.
+    pub fn is_on_host(&self, remote_ip: IpAddr, data_path_addr: &str) -> bool {
+        let has_same_local_addr =
+            self.description.as_ref().is_some_and(|d| d.data_path_addr == data_path_addr);
+        let has_same_router = self.observed_addr().parse::<IpAddr>() == Ok(remote_ip);
+        self.has_address(remote_ip) || (has_same_router && has_same_local_addr)
+    }
+
     /// Returns the disk status if the disk is too full for new tasks or images.
     pub fn full_disk(&self) -> Option<&DiskPressure> {
         let disk = self.status.as_ref()?.disk.as_ref()?;

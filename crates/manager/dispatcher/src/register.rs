@@ -49,7 +49,7 @@ pub(super) async fn register(
             )?;
         }
 
-        // Two nodes must not have the same address. In a conflict, one of them is marked down.
+        // Two nodes of a site must not have the same address. In a conflict, one of them is marked down.
         let conflict = description.and_then(|description| {
             AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
@@ -139,9 +139,9 @@ fn accept_registration(
     // Other nodes that lose their claim to the hostname must be written too.
     let previous_owners = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
 
-    let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
-    let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
-    let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
+    let observed_addr = validate_node::observed_addr(node, &updated, session.remote_addr);
+    updated.status.get_or_insert_default().observed_addr = observed_addr;
+    let addr = status_addr(&updated, session);
     set_state(&mut updated, NodeState::NodeReady, NO_MESSAGE, now);
     updated.status.get_or_insert_default().addr = addr;
 
@@ -158,6 +158,24 @@ fn accept_registration(
         hostname::release(tx, node)?;
     }
     Ok(())
+}
+
+/// Returns the address that lists show and `node.ip` constraints match. Behind NAT, any node can
+/// claim any local address, so only the observed one identifies it.
+fn status_addr(node: &Node, session: &Session) -> String {
+    let description = node.description.clone().unwrap_or_default();
+    let is_manager = node.role() == NodeRole::Manager;
+    let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
+
+    if is_manager && !description.public_addr.is_empty() {
+        description.public_addr
+    } else if !node.observed_addr().is_empty() {
+        node.observed_addr().to_owned()
+    } else if description.data_path_addr.is_empty() {
+        remote
+    } else {
+        description.data_path_addr
+    }
 }
 
 /// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
@@ -204,6 +222,8 @@ pub(super) struct Heartbeat {
 const MAX_HOST_ROUTES: usize = 256;
 /// Maximum number of client addresses and ports stored per node.
 const MAX_CLIENT_ADDRS: usize = 16;
+/// Maximum number of relayed paths stored per node.
+const MAX_RELAYED_PATHS: usize = 16;
 /// Maximum number of host process ports stored per node.
 const MAX_HOST_PORTS: usize = 256;
 /// Maximum length of the error of a node's HTTP proxy, in bytes.
@@ -217,6 +237,8 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     let mut sanitized =
         NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
     sanitized.client_addrs.truncate(MAX_CLIENT_ADDRS);
+    sanitized.relayed_paths.retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
+    sanitized.relayed_paths.truncate(MAX_RELAYED_PATHS);
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
     sanitized.host_ports.truncate(MAX_HOST_PORTS);
     sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
@@ -233,6 +255,11 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
         sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);
     }
     sanitized
+}
+
+/// Returns whether a node ID from a description is safe to print.
+fn is_plain_id(id: &str) -> bool {
+    id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// Returns the valid host routes in canonical form.
@@ -295,11 +322,12 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
         && validate_node::check(description).is_ok()
     {
         // Addresses are validated, and can change, only at registration.
-        let NodeDescription { data_path_addr, listen_addr, tls, .. } =
+        let NodeDescription { data_path_addr, listen_addr, public_addr, tls, .. } =
             updated.description.take().unwrap_or_default();
         updated.description = Some(NodeDescription {
             data_path_addr,
             listen_addr,
+            public_addr,
             tls,
             ..sanitize_description(description, node)
         });

@@ -1,8 +1,8 @@
 //! Validates node descriptions: size, numeric ranges, and conflicts with other nodes' addresses.
-//! Container traffic is sent to the address that a node reports, so a false address could hijack
-//! another node's traffic.
+//! Two nodes conflict if they have the same address in the same *site*, which is the set of nodes
+//! that share a public address, or that have none. Different sites may use the same private range.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use prost::Message;
@@ -54,11 +54,11 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
         )));
     }
 
-    let addr = &description.data_path_addr;
-    if !addr.is_empty() && !addr.parse().is_ok_and(is_unicast) {
-        let message =
-            format!("invalid data-path address {addr:?}: expected a unicast IPv4 address");
-        return Err(ApiError::Invalid(message));
+    for addr in [&description.data_path_addr, &description.secondary_addr, &description.public_addr] {
+        if !addr.is_empty() && !is_canonical_unicast(addr) {
+            let message = format!("invalid data-path address {addr:?}: expected a unicast address");
+            return Err(ApiError::Invalid(message));
+        }
     }
 
     let addr = &description.listen_addr;
@@ -81,10 +81,37 @@ fn is_platform_name(text: &str) -> bool {
     text.len() <= MAX_PLATFORM_LEN && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Returns whether `addr` is a unicast address. Tunnels support only IPv4; a node with any other
-/// address would prevent its peers from setting up their shared networks.
-fn is_unicast(addr: Ipv4Addr) -> bool {
-    !addr.is_unspecified() && !addr.is_multicast() && !addr.is_broadcast()
+/// Returns whether `text` is a unicast address that is valid beyond one link, in canonical form.
+fn is_canonical_unicast(text: &str) -> bool {
+    let Ok(addr) = text.parse::<IpAddr>() else { return false };
+    let is_special = match addr {
+        IpAddr::V4(v4) => v4.is_broadcast(),
+        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+    };
+    let is_unicast = !is_special && !addr.is_unspecified() && !addr.is_multicast();
+    is_unicast && addr.to_canonical().to_string() == text
+}
+
+/// Returns the address from which a node connects, or an empty string if that is one of its own.
+/// `updated` is the `stored` node with the description that it has just sent.
+pub(super) fn observed_addr(stored: &Node, updated: &Node, remote_ip: Option<IpAddr>) -> String {
+    let Some(description) = updated.description.as_ref() else { return String::new() };
+    if description.data_path_addr.is_empty() {
+        return String::new();
+    }
+
+    if let Some(ip) = remote_ip.filter(|ip| !ip.is_loopback()) {
+        let text = ip.to_string();
+        let is_own = updated.has_address(ip) || text == description.secondary_addr;
+        if !is_own || text == description.public_addr {
+            return text;
+        }
+    }
+
+    // A manager in the node's own site sees the local address, which proves nothing about NAT.
+    let has_moved =
+        stored.description.as_ref().is_none_or(|old| old.data_path_addr != description.data_path_addr);
+    if has_moved { String::new() } else { stored.observed_addr().to_owned() }
 }
 
 /// Returns whether the address is in canonical form, which conflict detection relies on.
@@ -172,6 +199,8 @@ pub(super) struct AddressConflict {
     kind: &'static str,
     /// The address that both nodes claim.
     address: String,
+    /// Public address of the site of both nodes, if it has one.
+    site: Option<IpAddr>,
     /// Whether the other node is currently not ready.
     is_not_ready: bool,
     /// Whether the registering node connects from the other node's host.
@@ -191,6 +220,7 @@ impl AddressConflict {
         let is_unchanged = node.description.as_ref().is_some_and(|stored| {
             stored.data_path_addr == description.data_path_addr
                 && stored.listen_addr == description.listen_addr
+                && stored.public_addr == description.public_addr
         });
         // Skip addresses that were already validated, because thousands of nodes may reconnect to a
         // new leader simultaneously.
@@ -198,7 +228,13 @@ impl AddressConflict {
             return None;
         }
 
-        let others = view.all::<Node>().filter(|other| other.id != node.id);
+        let mut updated = Node { description: Some(description.clone()), ..Node::default() };
+        let observed_addr = observed_addr(node, &updated, remote_ip);
+        updated.status.get_or_insert_default().observed_addr = observed_addr;
+
+        let site = updated.external_addr();
+        let others =
+            view.all::<Node>().filter(|other| other.id != node.id && other.external_addr() == site);
         let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = others.partition(|n| n.is_ready());
 
         // A node that is not ready may only be rebooting, so its addresses stay reserved for a
@@ -234,17 +270,19 @@ impl AddressConflict {
             hostname: other.hostname().to_owned(),
             kind,
             address,
+            site: other.external_addr().and_then(|addr| addr.parse().ok()),
             is_not_ready: !other.is_ready(),
-            is_same_host: remote_ip.is_some_and(|ip| other.has_address(ip)),
+            is_same_host: remote_ip.is_some_and(|ip| other.is_on_host(ip, data_path_addr)),
         })
     }
 
-    /// Returns whether the conflicting address is `remote_ip`.
+    /// Returns whether `remote_ip` is the public address of the site, or without one, the
+    /// conflicting address.
     pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
         // An advertise address has a port, and a data-path address has none.
         let addr = &self.address;
-        let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
-        ip.is_some() && ip == remote_ip
+        let ip = addr.parse().ok().or_else(|| Some(addr.parse::<SocketAddr>().ok()?.ip()));
+        remote_ip.is_some() && remote_ip == self.site.or(ip)
     }
 
     /// Formats the conflict message. `hostname` and `id` identify the owner of the address.
@@ -301,7 +339,7 @@ mod tests {
         );
         assert!(
             error_for(|d| d.data_path_addr = "fe80::1".into())
-                .contains("expected a unicast IPv4 address")
+                .contains("expected a unicast address")
         );
         for other in ["w1:2377", "10.0.0.1:02377", "[::ffff:10.0.0.1]:2377"] {
             let description = NodeDescription { listen_addr: other.into(), ..valid.clone() };

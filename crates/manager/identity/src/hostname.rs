@@ -30,9 +30,10 @@ pub fn claim(
     }
 
     // An owner that is not ready and has the caller's address is this host before it rejoined.
+    let local_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
     let (previous_identities, conflicting): (Vec<&Node>, Vec<&Node>) =
         other_owners(view, updated.id(), &hostname).partition(|other| {
-            !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip))
+            !other.is_ready() && remote_ip.is_some_and(|ip| other.is_on_host(ip, local_addr))
         });
     let takes_removed_name =
         !is_join_hostname(updated, &hostname) && belonged_to_removed_node(view, &hostname);

@@ -7,6 +7,9 @@ use swarm_api::{Network, Node, TunnelState};
 use super::members::Members;
 use crate::time::rfc3339;
 
+/// Difference between the sizes of the IPv6 and IPv4 headers, in bytes.
+const IPV6_OVERHEAD: u32 = 20;
+
 /// MTU of an overlay network. The calculated fields are unset until an attached node has reported
 /// its MTU.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -62,6 +65,9 @@ pub struct PathProbe {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Tunnel {
     pub endpoint: String,
+    /// ID of the node that forwards the packets, unless the path is direct.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
     pub seconds_since_handshake: Option<i64>,
     pub bytes_sent: u64,
     pub bytes_received: u64,
@@ -71,6 +77,7 @@ impl From<&TunnelState> for Tunnel {
     fn from(tunnel: &TunnelState) -> Self {
         Self {
             endpoint: tunnel.endpoint.clone(),
+            relay: tunnel.relay_id.clone(),
             seconds_since_handshake: tunnel.since_handshake.map(|age| age.seconds),
             bytes_sent: tunnel.sent_bytes,
             bytes_received: tunnel.received_bytes,
@@ -121,7 +128,10 @@ pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
         return Mtu { requested, ..Mtu::default() };
     };
 
-    let (encapsulation, overhead) = spec.encapsulation();
+    let (encapsulation, mut overhead) = spec.encapsulation();
+    if spec.is_encrypted() && nodes.iter().any(|node| uses_ipv6(node, network)) {
+        overhead += IPV6_OVERHEAD;
+    }
     let max_mtu = underlay.saturating_sub(overhead);
     let container = requested.as_ref().and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
 
@@ -136,6 +146,12 @@ pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
              {container}"
         )),
     }
+}
+
+/// Returns whether the node is attached to the network, and has an IPv6 data path.
+fn uses_ipv6(node: &Node, network: &Network) -> bool {
+    let is_attached = node.attachments.iter().any(|attachment| attachment.network_id == network.id);
+    is_attached && node.endpoints().first().is_some_and(|address| address.is_ipv6())
 }
 
 /// Returns the smallest MTU that an attached node has reported, and the hostname of that node.

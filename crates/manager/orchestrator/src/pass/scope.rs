@@ -220,6 +220,8 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
         host_udp_ports: Vec::new(),
         firewall_blocks: Vec::new(),
         http_proxy_error: String::new(),
+        relayed_paths: Vec::new(),
+        isolated: false,
         ..node.description.clone()?
     })
 }

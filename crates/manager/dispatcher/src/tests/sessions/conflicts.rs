@@ -33,7 +33,7 @@ async fn rejects_address_of_another_live_node() {
     let leader = start_dispatcher(&world.store);
     let _w1 =
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    let status = register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1"))
+    let status = register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
         .await
         .err()
         .unwrap();
@@ -52,18 +52,54 @@ async fn rejects_address_of_another_live_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn local_addresses_are_unique_only_within_a_site() {
+    let world = World::new(&["w1", "w2", "w3", "w4"]);
+    let leader = start_dispatcher(&world.store);
+    let at_home = |hostname| with_separate_data_path(hostname, "10.0.0.1", "10.0.0.1");
+
+    let _w1 = register(&leader, "w1", "10.0.0.1", at_home("w1")).await.unwrap();
+    let _w2 = register(&leader, "w2", "192.0.2.2", at_home("w2")).await.unwrap();
+    let _w3 = register(&leader, "w3", "192.0.2.3", at_home("w3")).await.unwrap();
+    let status = register(&leader, "w4", "192.0.2.3", at_home("w4")).await.err().unwrap();
+    assert!(status.message().contains("is already used by node w3"), "{status}");
+
+    assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
+    assert!(!world.get_node("w1").is_translated());
+    let w2 = world.get_node("w2");
+    let endpoints: Vec<String> = w2.endpoints().iter().map(ToString::to_string).collect();
+    assert_eq!(endpoints, ["10.0.0.1", "192.0.2.2"]);
+    assert_eq!(w2.status.unwrap().addr, "192.0.2.2", "node.ip should not match a mere claim");
+}
+
+#[tokio::test(start_paused = true)]
 async fn address_owner_evicts_false_claimant() {
     let world = World::new(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let _w2 =
-        register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await.unwrap();
+        register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1")).await.unwrap();
     let _w1 =
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
     assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
     assert!(!leader.dispatcher.shared.sessions.contains(Id::new("w2")));
-    let retry = register(&leader, "w2", "10.0.0.2", node_description("w2", "10.0.0.1")).await;
+    let retry = register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1")).await;
     assert!(retry.err().unwrap().message().contains("is already used by node w1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn owner_of_public_address_evicts_false_claimant() {
+    let world = World::new(&["w1", "w2"]);
+    let leader = start_dispatcher(&world.store);
+    let in_cloud = |hostname| NodeDescription {
+        public_addr: "192.0.2.1".into(),
+        ..with_separate_data_path(hostname, "192.0.2.1", "10.0.0.1")
+    };
+
+    let _w2 = register(&leader, "w2", "192.0.2.2", in_cloud("w2")).await.unwrap();
+    let _w1 = register(&leader, "w1", "192.0.2.1", in_cloud("w1")).await.unwrap();
+    assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
+    assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
+    assert!(register(&leader, "w2", "192.0.2.2", in_cloud("w2")).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
