@@ -3,6 +3,7 @@
 //! running.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,8 @@ pub struct AgentConfig {
     pub run_dir: PathBuf,
     /// Current manager addresses.
     pub managers: watch::Receiver<Vec<String>>,
+    /// Addresses at which this node reached a manager when it joined, if no manager advertises them.
+    pub join_addresses: Vec<IpAddr>,
     /// The node's sandboxes, which are shared with standalone containers.
     pub sandboxes: Sandboxes,
     /// Disk pressure of the node.
@@ -329,6 +332,7 @@ async fn restore_networks(
         net: config.net.clone(),
         node_id: config.node_id(),
         listen_addr: config.node_info.listen_addr.parse().ok(),
+        join_addresses: config.join_addresses.clone(),
         attachments: config.attachments.attachment_set(),
         sandboxes: config.sandboxes.clone(),
         cancel,

@@ -2,6 +2,7 @@
 //! hostname may be set late and memory and CPUs can be hot-plugged.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -27,8 +28,11 @@ const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 pub struct NodeInfo {
     /// Configured hostname. `None` uses the kernel's hostname.
     hostname: Option<String>,
-    /// Address for overlay network traffic.
+    /// Local address for overlay network traffic.
     pub data_path_addr: String,
+    /// Further addresses for that traffic. See the fields of the same names in `NodeDescription`.
+    public_addr: Option<IpAddr>,
+    secondary_addr: Option<IpAddr>,
     /// Address (`host:port`) of the listener for other nodes.
     pub listen_addr: String,
     /// Engine labels, for `engine.labels.X` constraints.
@@ -59,6 +63,8 @@ impl NodeInfo {
         Self {
             hostname,
             data_path_addr,
+            public_addr: None,
+            secondary_addr: None,
             listen_addr,
             engine_labels,
             generic_resources,
@@ -68,6 +74,12 @@ impl NodeInfo {
             plugins: Registry::default(),
             reported_memory_bytes: Arc::default(),
         }
+    }
+
+    /// Sets the address that a router translates to this node's, and the node's address of the
+    /// other IP version.
+    pub fn with_endpoints(self, public_addr: Option<IpAddr>, secondary_addr: Option<IpAddr>) -> Self {
+        Self { public_addr, secondary_addr, ..self }
     }
 
     /// Sets the client-facing addresses (`host:port`) and the externally reachable ports.
@@ -118,11 +130,15 @@ impl NodeInfo {
                 plugins: plugins(&self.plugins.volume_drivers()),
             }),
             data_path_addr: self.data_path_addr.clone(),
+            public_addr: self.public_addr.map(|ip| ip.to_string()).unwrap_or_default(),
+            secondary_addr: self.secondary_addr.map(|ip| ip.to_string()).unwrap_or_default(),
             listen_addr: self.listen_addr.clone(),
             // Set by the session, because the certificate changes at runtime.
             tls: None,
             // The network fields are set by the executor.
             data_path_mtu: 0,
+            relayed_paths: Vec::new(),
+            isolated: false,
             tunnel_keys: Vec::new(),
             host_routes: Vec::new(),
             host_ports: Vec::new(),

@@ -16,6 +16,7 @@ mod plugins;
 mod ports;
 mod routes;
 mod summary;
+mod tunnels;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -51,6 +52,7 @@ pub fn checks() -> Checks<Doctor> {
     checks.add(disk::DiskSpace);
     checks.add(http_proxy::ProxyErrors);
     checks.add(managers::ManagerSession);
+    checks.add(tunnels::Tunnels);
     checks.add_probe(networks::Connectivity);
     checks.add_probe(plugins::VolumePlugins);
     checks.add_probe(ports::PublishedPorts);

@@ -14,6 +14,7 @@ pub mod drain;
 pub(crate) mod host_network;
 pub(crate) mod in_flight;
 pub mod interface;
+mod paths;
 pub mod plan;
 mod refcount;
 mod repair;
@@ -31,7 +32,7 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{DnsConfig, Network, NetworkAssignment, Node, Task, TunnelKey};
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
-    Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, UsernsConfig,
+    Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, TunnelPaths, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -60,6 +61,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 struct LastApplied {
     dns_records: HashMap<IdBuf<Network>, dns::zone::NetworkRecords>,
     tables: HashMap<IdBuf<Network>, NetworkTable>,
+    /// IDs of the nodes whose tasks the tables avoid.
+    unreachable: BTreeSet<String>,
     /// Version of the assignments and time of the last apply. `None` forces the next one.
     completed: Option<(AppliedVersion, Instant)>,
 }
@@ -84,6 +87,7 @@ struct Shared {
     net: NodeNet,
     node_id: IdBuf<Node>,
     listen_addr: Option<SocketAddr>,
+    join_addresses: Vec<IpAddr>,
     sandboxes: Sandboxes,
     /// The networks that are up, and the tasks that use each.
     ref_counts: NetworkRefs,
@@ -93,6 +97,8 @@ struct Shared {
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
+    /// The peers without a direct tunnel.
+    paths: watch::Sender<TunnelPaths>,
     /// Networks that have no table, so the data plane does not track them.
     on_demand: Mutex<BTreeMap<IdBuf<Network>, OnDemandNetwork>>,
     internal_network_ids: Mutex<BTreeSet<IdBuf<Network>>>,
@@ -139,6 +145,7 @@ pub(crate) struct NetworksConfig {
     pub node_id: IdBuf<Node>,
     /// Address at which other nodes reach the cluster port, unless it is a host name.
     pub listen_addr: Option<SocketAddr>,
+    pub join_addresses: Vec<IpAddr>,
     pub attachments: AttachmentSet,
     pub sandboxes: Sandboxes,
     pub cancel: CancellationToken,
@@ -176,17 +183,19 @@ pub enum ApplyError {
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, listen_addr, attachments, sandboxes, cancel } = config;
+        let NetworksConfig { net, node_id, listen_addr, join_addresses, attachments, sandboxes, cancel } = config;
         let shared = Shared {
             net,
             node_id,
             listen_addr,
+            join_addresses,
             sandboxes,
             ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),
             in_flight: watch::Sender::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
+            paths: watch::Sender::default(),
             on_demand: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),
@@ -250,7 +259,7 @@ impl Networks {
         assignments: watch::Receiver<Option<Arc<Assignments>>>,
         cache: AssignmentCache,
     ) {
-        // The two other loops end when the apply loop does.
+        // The other loops end when the apply loop does.
         let shutdown = CancellationToken::new();
         let watched = assignments.clone();
         let apply = async {
@@ -262,6 +271,7 @@ impl Networks {
         tokio::join!(
             apply,
             self.watch_host(watched, &shutdown),
+            shutdown.run_until_cancelled(self.watch_paths()),
             shutdown.run_until_cancelled(track)
         );
     }
@@ -287,7 +297,7 @@ impl Networks {
                     self.apply(&latest, &mut last_applied).await;
                     self.report_applied(&latest);
                 }
-                None => {}
+                None => self.reapply_cached(&cache, &mut last_applied).await,
             }
 
             tokio::select! {
@@ -300,6 +310,24 @@ impl Networks {
             // timer skips this line: it causes a full apply only if the last one failed or is older
             // than `RESYNC_INTERVAL`.
             last_applied.completed = None;
+        }
+    }
+
+    /// Applies the cached assignments again if a path has failed or recovered, for a daemon that
+    /// has not reached a manager since it started.
+    async fn reapply_cached(
+        &self,
+        cache: &Arc<Mutex<AssignmentCache>>,
+        last_applied: &mut LastApplied,
+    ) {
+        let is_current = self.shared.paths.borrow().unreachable == last_applied.unreachable;
+        if is_current {
+            return;
+        }
+
+        let cache = cache.clone();
+        if let Ok(Some(cached)) = tokio::task::spawn_blocking(move || cache.lock().read()).await {
+            self.apply(&cached, last_applied).await;
         }
     }
 
@@ -332,6 +360,8 @@ impl Networks {
         *self.shared.ingress_network_id.lock() =
             assignments.ingress().map(|network| network.id().to_owned());
         *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
+
+        last_applied.unreachable = self.shared.paths.borrow().unreachable.clone();
 
         let mut is_complete = true;
         for network in assignments.networks.values() {
@@ -413,7 +443,8 @@ impl Networks {
             return Ok(subnets);
         }
 
-        let table = plan::network_table(assignments, network, &self.shared.node_id)?;
+        let mut table = plan::network_table(assignments, network, &self.shared.node_id)?;
+        paths::avoid_unreachable(&mut table, &last_applied.unreachable);
         if last_applied.tables.get(network.id()) == Some(&table) {
             return Ok(table.subnets().collect());
         }

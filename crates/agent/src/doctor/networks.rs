@@ -51,7 +51,7 @@ impl Probe<Doctor> for Connectivity {
             }
 
             // Probe the paths first, because `containers::check` skips unreachable nodes.
-            report.merge(paths::check(&node.path_monitor, &assignments).await);
+            report.merge(paths::check(node, &assignments).await);
             let local_id = &node.node_id;
             report.merge(
                 containers::check(&node.networks, &node.path_monitor, &assignments, local_id).await,

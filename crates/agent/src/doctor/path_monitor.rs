@@ -248,11 +248,13 @@ fn to_probe_result(
 
 fn to_peer_path(path: PathReport, tunnels: Option<&TunnelStatus>) -> PeerPath {
     let peer = tunnels.and_then(|tunnels| tunnels.peers.get(&path.node_id));
+    let relay = tunnels.and_then(|tunnels| tunnels.paths.relayed.get(&path.node_id));
     let tunnel = peer.map(|peer| TunnelState {
         endpoint: peer.endpoint.clone(),
         since_handshake: peer.handshake_age.map(|age| to_proto(Duration::from_secs(age))),
         sent_bytes: peer.sent.bytes,
         received_bytes: peer.received.bytes,
+        relay_id: relay.cloned().unwrap_or_default(),
     });
 
     PeerPath {

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use swarm_api::nat::UNENCRYPTED_ACROSS_NAT;
 use swarm_api::time::to_std;
 use swarm_api::{NetworkAssignment, NetworkProbeResult, NetworkSpec, PeerAssignment, PeerPath};
 use swarm_overlay_net::NetError;
 use swarm_problem::{Kind, Object, Report, Severity};
 
+use super::Doctor;
 use super::summary::{MAX_LISTED, abbreviate};
+use super::tunnels::{DATA_PATH_DOWN, PATH_DOWN};
 use crate::assignment::Assignments;
-use crate::doctor::path_monitor::PathMonitor;
 
 /// Maximum number of networks probed concurrently. Each probe takes about a second.
 const MAX_CONCURRENCY: usize = 16;
@@ -35,6 +37,8 @@ pub(super) const PATH_NOT_PROBED: Kind = Kind::new(
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct PathProblem {
     hostname: String,
+    /// ID of the node, if the cause is that its tunnel is down.
+    unreachable_id: Option<String>,
     problem: String,
     remedy: String,
 }
@@ -43,12 +47,12 @@ struct PathProblem {
 type Problems = BTreeMap<PathProblem, Vec<String>>;
 
 /// Probes every overlay network of the node.
-pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Report {
+pub(super) async fn check(node: &Doctor, assignments: &Assignments) -> Report {
     // Only overlay networks have a VXLAN network identifier.
     let overlays: Vec<Arc<NetworkAssignment>> =
         assignments.networks.values().filter(|network| network.vni != 0).cloned().collect();
     let probes = overlays.into_iter().map(|network| {
-        let monitor = monitor.clone();
+        let monitor = node.path_monitor.clone();
         async move {
             let outcome = monitor.probe(network.id()).await;
             (network, outcome)
@@ -64,7 +68,7 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
                 for _ in &probe.paths {
                     report.count("paths between nodes");
                 }
-                add_problems(assignments, &network, &probe, monitor, &mut problems);
+                add_problems(assignments, &network, &probe, node, &mut problems);
             }
             // The network is not up, which is reported separately.
             Err(NetError::UnknownNetwork(_)) => {}
@@ -105,13 +109,16 @@ fn summarize(problems: Problems, report: &mut Report) {
                 paths[0].remedy
             );
             let object = Object::named("paths", format!("to {hostnames} (network {networks})"));
-            report.add(&PATH_BROKEN, object, problem, remedy);
+            report.add(&PATH_BROKEN, object, problem, remedy).caused_by(&DATA_PATH_DOWN, "");
             continue;
         }
 
-        for PathProblem { hostname, problem, remedy } in paths {
+        for PathProblem { hostname, unreachable_id, problem, remedy } in paths {
             let object = Object::named("path", format!("to {hostname} (network {networks})"));
-            report.add(&PATH_BROKEN, object, problem, remedy);
+            let entry = report.add(&PATH_BROKEN, object, problem, remedy);
+            if let Some(id) = unreachable_id {
+                entry.caused_by(&PATH_DOWN, &id).caused_by(&DATA_PATH_DOWN, "");
+            }
         }
     }
 }
@@ -120,22 +127,40 @@ fn add_problems(
     assignments: &Assignments,
     network: &NetworkAssignment,
     probe: &NetworkProbeResult,
-    monitor: &PathMonitor,
+    node: &Doctor,
     problems: &mut Problems,
 ) {
     let encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
-    let port = monitor.data_path_port(encrypted);
+    let port = node.path_monitor.data_path_port(encrypted);
+    let is_translated = is_translated(node);
 
     for path in &probe.paths {
         // Nodes that are down are reported separately.
         let Some(peer) = assignments.peers.get(path.node_id()).filter(|peer| peer.ready) else {
             continue;
         };
-        let requirements = PathRequirements { peer, port, mtu: probe.mtu, encrypted };
+        let crosses_nat = is_translated || peer.translated;
+        let requirements = PathRequirements { peer, port, mtu: probe.mtu, encrypted, crosses_nat };
         if let Some(problem) = diagnose_path(path, &requirements) {
             problems.entry(problem).or_default().push(network.name.clone());
         }
     }
+}
+
+/// Returns whether the managers consider this node to be behind NAT.
+fn is_translated(node: &Doctor) -> bool {
+    let session = node.session.borrow();
+    let stored = session.message.as_ref().and_then(|message| message.node.as_ref());
+    stored.is_some_and(|stored| stored.is_translated())
+}
+
+/// Returns the remedy for a peer that does not answer on UDP `port`.
+pub(super) fn unreachable_remedy(peer: &PeerAssignment, port: u16) -> String {
+    let addresses = match peer.endpoints.as_slice() {
+        [] => peer.data_path_addr.clone(),
+        endpoints => endpoints.join(" or "),
+    };
+    format!("check that UDP port {port} of {addresses} is reachable from this node")
 }
 
 /// A network's requirements for the path to a peer.
@@ -145,11 +170,13 @@ struct PathRequirements<'a> {
     port: u16,
     mtu: u32,
     encrypted: bool,
+    /// Whether either node is behind NAT.
+    crosses_nat: bool,
 }
 
 /// Returns the most severe problem of a path, if it has any.
 fn diagnose_path(path: &PeerPath, requirements: &PathRequirements<'_>) -> Option<PathProblem> {
-    let PathRequirements { peer, port, mtu, encrypted } = *requirements;
+    let PathRequirements { peer, port, mtu, encrypted, crosses_nat } = *requirements;
     let path_mtu = path.path_mtu;
 
     let (problem, remedy) = if path.accepts_spoofed && encrypted {
@@ -163,11 +190,12 @@ fn diagnose_path(path: &PeerPath, requirements: &PathRequirements<'_>) -> Option
             "check that no other process modifies the nftables table 'ip swarmd' on that node"
                 .to_owned(),
         )
+    } else if path.rtt.is_none() && !encrypted && crosses_nat {
+        let (problem, remedy) = UNENCRYPTED_ACROSS_NAT;
+        (problem.to_owned(), remedy.to_owned())
     } else if path.rtt.is_none() {
-        let address = &peer.data_path_addr;
         let mut problem = "no reply to probe packets".to_owned();
-        let mut remedy =
-            format!("check that UDP port {port} of {address} is reachable from this node");
+        let mut remedy = unreachable_remedy(peer, port);
         if !encrypted {
             remedy += ", through the interface that receives the replies";
         } else if is_tunnel_up(path) {
@@ -190,7 +218,8 @@ fn diagnose_path(path: &PeerPath, requirements: &PathRequirements<'_>) -> Option
         return None;
     };
 
-    Some(PathProblem { hostname: peer.hostname.clone(), problem, remedy })
+    let unreachable_id = (encrypted && path.rtt.is_none()).then(|| peer.id.clone());
+    Some(PathProblem { hostname: peer.hostname.clone(), unreachable_id, problem, remedy })
 }
 
 fn is_tunnel_up(path: &PeerPath) -> bool {
@@ -206,7 +235,7 @@ mod tests {
 
     fn diagnose(path: PeerPath, encrypted: bool) -> Option<(String, String)> {
         let peer = PeerAssignment { data_path_addr: "192.0.2.2".into(), ..Default::default() };
-        let link = PathRequirements { peer: &peer, port: 4790, mtu: 1390, encrypted };
+        let link = PathRequirements { peer: &peer, port: 4790, mtu: 1390, encrypted, crosses_nat: false };
         diagnose_path(&path, &link).map(|problem| (problem.problem, problem.remedy))
     }
 
@@ -231,7 +260,7 @@ mod tests {
     fn summarizes_a_problem_of_many_paths() {
         let path = |n: u32, problem: &str| {
             let (hostname, remedy) = (format!("w{n:02}"), format!("check {n}"));
-            (PathProblem { hostname, problem: problem.into(), remedy }, vec!["net".to_owned()])
+            (PathProblem { hostname, unreachable_id: None, problem: problem.into(), remedy }, vec!["net".to_owned()])
         };
         let problems = (1..50).map(|n| path(n, "no reply")).chain([path(50, "small MTU")]);
         let mut report = Report::default();

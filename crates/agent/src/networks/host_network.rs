@@ -7,16 +7,16 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use swarm_api::port::protocol_name;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{FirewallBlock, NetworkSpec, PortConfig, Protocol};
+use swarm_api::{FirewallBlock, PortConfig, Protocol};
 use swarm_overlay_net::netlink::sock_diag;
-use swarm_overlay_net::{HostPort, TunnelStatus};
+use swarm_overlay_net::HostPort;
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -72,9 +72,7 @@ pub(crate) enum Conflict {
     /// The host firewall drops container traffic or traffic from other nodes.
     Firewall { problem: String, remedy: String },
     /// The data path address is no longer assigned to the host, so other nodes cannot reach it.
-    MissingAddress { address: Ipv4Addr },
-    /// A peer is behind NAT, so its containers are unreachable on unencrypted networks.
-    NatPeer { hostname: String, address: String, source_addr: IpAddr, networks: String },
+    MissingAddress { address: IpAddr },
 }
 
 impl Conflict {
@@ -91,9 +89,6 @@ impl Conflict {
             }
             Self::Firewall { .. } => "host firewall".to_owned(),
             Self::MissingAddress { address } => format!("data path address {address}"),
-            Self::NatPeer { hostname, networks, .. } => {
-                format!("path from {hostname} (network {networks})")
-            }
         }
     }
 
@@ -106,9 +101,9 @@ impl Conflict {
             Self::Process { .. } => "stop that process or publish a different port",
             Self::Container { .. } => "remove that container or publish a different port",
             Self::Firewall { remedy, .. } => remedy.as_str(),
-            Self::MissingAddress { .. } => "restart swarmd to detect the host's current address",
-            Self::NatPeer { .. } => {
-                "recreate the network without --opt encrypted=false; encrypted networks support NAT"
+            Self::MissingAddress { .. } => {
+                "give the interface an address again, or restart swarmd with --advertise-addr \
+                 and the new address or interface"
             }
         };
         fix.to_owned()
@@ -134,11 +129,6 @@ impl fmt::Display for Conflict {
             Self::Firewall { problem, .. } => f.write_str(problem),
             Self::MissingAddress { .. } => f.write_str(
                 "the address is no longer assigned to this host: packets from other nodes are lost",
-            ),
-            Self::NatPeer { address, source_addr, .. } => write!(
-                f,
-                "packets arrive from {source_addr} instead of {address} because of NAT: \
-                 unencrypted networks only accept packets from node addresses"
             ),
         }
     }
@@ -236,7 +226,6 @@ impl Networks {
             conflicts
                 .insert(Conflict::Firewall { problem: block.problem(), remedy: block.remedy() });
         }
-        conflicts.extend(self.nat_conflicts(assignments).await);
 
         let standalone_ports = self.shared.net.standalone_ports().await;
         conflicts.extend(container_conflicts(assignments, &standalone_ports));
@@ -250,20 +239,6 @@ impl Networks {
 
         conflicts.extend(process_conflicts(assignments, &listen_addrs));
         conflicts
-    }
-
-    /// Returns conflicts for peers with a source address that differs from their data path address.
-    async fn nat_conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
-        if unencrypted_networks(assignments).is_empty() {
-            return BTreeSet::new();
-        }
-        match self.shared.net.tunnel_status().await {
-            Ok(status) => nat_conflicts(assignments, &status.unwrap_or_default()),
-            Err(error) => {
-                tracing::debug!(%error, "failed to query peer endpoints");
-                BTreeSet::new()
-            }
-        }
     }
 
     /// Checks for conflicts periodically and logs each new one.
@@ -322,41 +297,6 @@ fn to_api_blocks(
 fn non_ephemeral_ports(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<u32> {
     let ports: BTreeSet<u16> = addresses.into_iter().map(|address| address.port()).collect();
     ports.range(..FIRST_EPHEMERAL_PORT).take(MAX_PORTS).copied().map(u32::from).collect()
-}
-
-/// Returns the names of the unencrypted overlay networks.
-fn unencrypted_networks(assignments: &Assignments) -> Vec<&str> {
-    let mut names = Vec::new();
-    for network in assignments.networks.values() {
-        let is_encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
-        let is_overlay = network.vni != 0;
-        if is_overlay && !is_encrypted {
-            names.push(network.name.as_str());
-        }
-    }
-    names
-}
-
-fn nat_conflicts(assignments: &Assignments, status: &TunnelStatus) -> BTreeSet<Conflict> {
-    let mut networks = unencrypted_networks(assignments);
-    networks.sort_unstable();
-
-    let mut conflicts = BTreeSet::new();
-    for peer in assignments.peers.values().filter(|peer| peer.ready) {
-        let Some(tunnel) = status.peers.get(&peer.id) else { continue };
-        let Ok(source) = tunnel.endpoint.parse::<SocketAddr>() else { continue };
-        let Ok(advertised) = peer.data_path_addr.parse::<IpAddr>() else { continue };
-
-        if source.ip() != advertised {
-            conflicts.insert(Conflict::NatPeer {
-                hostname: peer.hostname.clone(),
-                address: peer.data_path_addr.clone(),
-                source_addr: source.ip(),
-                networks: networks.join(", "),
-            });
-        }
-    }
-    conflicts
 }
 
 fn route_conflicts(assignments: &Assignments, routes: &[Ipv4Net]) -> BTreeSet<Conflict> {
@@ -441,8 +381,6 @@ fn container_conflicts(
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::id::Id;
-
     use super::*;
     use crate::networks::plan::tests::fixture;
 
@@ -471,26 +409,6 @@ mod tests {
         assert_eq!(conflicts_for("10.0.7.9/32"), ["shop 10.0.7.0/24"]);
         assert_eq!(conflicts_for("10.0.0.0/16"), ["shop 10.0.1.0/24", "shop 10.0.7.0/24"]);
         assert!(conflicts_for("10.0.0.0/8").is_empty() && conflicts_for("10.0.2.0/24").is_empty());
-    }
-
-    #[test]
-    fn detects_nat_peer_on_unencrypted_network() {
-        let (mut assignments, mut network) = fixture();
-        Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).hostname = "w1".into();
-        let status_with = |endpoint: &str| {
-            let mut status = TunnelStatus::default();
-            status.peers.entry("n2".into()).or_default().endpoint = endpoint.into();
-            status
-        };
-        assert!(unencrypted_networks(&assignments).is_empty());
-        let mut spec = network.spec.clone().unwrap_or_default();
-        spec.driver_opts.insert("encrypted".into(), "false".into());
-        network.spec = Some(spec);
-        assignments.networks.insert(network.id().to_owned(), network.into());
-        assert!(nat_conflicts(&assignments, &status_with("192.168.7.2:4790")).is_empty());
-        let conflicts = nat_conflicts(&assignments, &status_with("198.51.100.7:50000"));
-        let conflicts: Vec<String> = conflicts.iter().map(Conflict::subject).collect();
-        assert_eq!(conflicts, ["path from w1 (network shop)"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 use swarm_api::id::Id;
@@ -19,6 +19,7 @@ use swarm_overlay_net::{
 use zeroize::Zeroizing;
 
 use crate::assignment::Assignments;
+use crate::networks::paths::add_join_addresses;
 
 /// Error returned when a network cannot be configured yet. Reported by the tasks waiting for the
 /// network.
@@ -131,7 +132,8 @@ pub fn lan_network(
 }
 
 /// Builds the WireGuard mesh for encrypted networks from the peers and the shared secrets.
-pub fn wireguard_mesh(assignments: &Assignments) -> Mesh {
+/// `join_addresses` are those at which this node first reached a manager.
+pub fn wireguard_mesh(assignments: &Assignments, join_addresses: &[IpAddr]) -> Mesh {
     let mut secrets = Vec::with_capacity(assignments.tunnel_secrets.len());
     for (&epoch, secret) in &assignments.tunnel_secrets {
         if let Ok(secret) = secret.as_slice().try_into() {
@@ -139,14 +141,33 @@ pub fn wireguard_mesh(assignments: &Assignments) -> Mesh {
         }
     }
 
+    // Managers are the best relays, because every node can reach them.
+    let mut nodes: Vec<&PeerAssignment> = assignments.peers.values().map(|peer| &**peer).collect();
+    nodes.sort_by_key(|peer| (!peer.manager, peer.translated));
+    let manager_count = nodes.iter().filter(|peer| peer.manager).count();
+
     // Keep peers that report the same address. A node that left and rejoined is listed twice, and
     // only its newer keys complete a handshake.
-    let peers = assignments.peers.values().filter_map(|peer| mesh_peer(peer)).collect();
-    Mesh { secrets, peers }
+    let mut peers: Vec<MeshPeer> = nodes.iter().copied().map(mesh_peer).collect();
+    add_join_addresses(&mut peers[..manager_count], join_addresses);
+
+    Mesh { secrets, peers, is_relay: may_need_relay(&nodes) }
 }
 
-fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
-    let underlay = peer.data_path_addr.parse().ok()?;
+/// Returns whether two of the nodes may lack a direct path, because of NAT or their IP versions.
+fn may_need_relay(nodes: &[&PeerAssignment]) -> bool {
+    let is_ipv6 = |node: &&PeerAssignment| node.data_path_addr.parse::<Ipv6Addr>().is_ok();
+    let has_both_versions = nodes.iter().any(is_ipv6) && !nodes.iter().all(is_ipv6);
+    has_both_versions || (nodes.len() > 1 && nodes.iter().any(|node| node.translated))
+}
+
+fn mesh_peer(peer: &PeerAssignment) -> MeshPeer {
+    // Managers of an earlier version list no endpoints.
+    let listed = match peer.endpoints.as_slice() {
+        [] => std::slice::from_ref(&peer.data_path_addr),
+        endpoints => endpoints,
+    };
+    let endpoints = listed.iter().filter_map(|address| address.parse().ok()).collect();
 
     let mut keys = Vec::new();
     for key in &peer.tunnel_keys {
@@ -154,7 +175,7 @@ fn mesh_peer(peer: &PeerAssignment) -> Option<MeshPeer> {
             keys.push(TunnelKey { public, epoch: key.epoch });
         }
     }
-    Some(MeshPeer { id: peer.id.clone(), underlay, keys })
+    MeshPeer { id: peer.id.clone(), endpoints, keys }
 }
 
 fn extra_subnets(network: &NetworkAssignment) -> Result<Vec<Ipv4Net>, PlanError> {
@@ -492,7 +513,7 @@ pub(crate) mod tests {
         (genuine.ready, genuine.tunnel_keys) = (true, vec![key(2)]);
         assignments.peers.insert(IdBuf::new("n9"), impostor.into());
         assignments.tunnel_secrets.insert(1, Arc::new(vec![5; 32].into()));
-        let mesh = wireguard_mesh(&assignments);
+        let mesh = wireguard_mesh(&assignments, &[]);
         let keys = |id: &str| mesh.peers.iter().find(|peer| peer.id == id).unwrap().keys.clone();
         assert_eq!((mesh.secrets.len(), mesh.peers.len()), (1, 2));
         assert_eq!(

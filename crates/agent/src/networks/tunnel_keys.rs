@@ -8,7 +8,8 @@ use crate::networks::plan;
 
 impl Networks {
     pub(super) async fn apply_tunnel_keys(&self, assignments: &Assignments) {
-        let keys = match self.shared.net.set_mesh(&plan::wireguard_mesh(assignments)).await {
+        let mesh = plan::wireguard_mesh(assignments, &self.shared.join_addresses);
+        let keys = match self.shared.net.set_mesh(&mesh).await {
             Ok(keys) => keys,
             Err(error) => {
                 tracing::warn!(%error, "failed to apply keys of encrypted networks");

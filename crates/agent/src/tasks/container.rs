@@ -105,8 +105,13 @@ impl Executor for NodeExecutor {
             let tunnel_keys = self.0.networks.tunnel_keys().borrow().clone();
             self.0.node_info.plugins.refresh().await;
 
+            let assignments = self.0.assignments.borrow().clone().unwrap_or_default();
+            let isolated = self.0.networks.dead_paths(&assignments).is_isolated;
+
             NodeDescription {
                 data_path_mtu: host.mtu,
+                relayed_paths: self.0.networks.relayed_paths(),
+                isolated,
                 tunnel_keys,
                 host_routes: host.routes.iter().map(ToString::to_string).collect(),
                 host_ports: host.tcp_ports,

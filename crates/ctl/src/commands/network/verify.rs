@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
+use swarm_api::nat::UNENCRYPTED_ACROSS_NAT;
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
-use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, PeerPath};
+use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath};
 use swarm_rpc::{
     DiagnoseNetworksRequest, DiagnoseNetworksResponse, ListNetworksRequest, ListNodesRequest,
 };
@@ -27,6 +28,7 @@ const COLUMNS: &[Column] = &[
     ("ON THE WIRE", "Payload"),
     ("FORGED FRAME", "SpoofedFrame"),
     ("LARGEST PACKET", "PathMTU"),
+    ("PATH", "Path"),
 ];
 
 #[derive(Args, Debug)]
@@ -76,10 +78,10 @@ async fn diagnose_networks(
     }
 }
 
-/// Lookup tables for network names and hostnames by ID.
+/// Lookup tables for networks and nodes by ID.
 struct NameLookup {
     networks: BTreeMap<String, Network>,
-    hostnames: BTreeMap<String, String>,
+    nodes: BTreeMap<String, Node>,
 }
 
 impl NameLookup {
@@ -89,15 +91,26 @@ impl NameLookup {
 
         Ok(Self {
             networks: networks.into_iter().map(|network| (network.id.clone(), network)).collect(),
-            hostnames: nodes
-                .iter()
-                .map(|node| (node.id.clone(), node.hostname().to_owned()))
-                .collect(),
+            nodes: nodes.into_iter().map(|node| (node.id.clone(), node)).collect(),
         })
     }
 
     fn hostname<'n>(&'n self, id: &'n str) -> &'n str {
-        self.hostnames.get(id).map_or(id, String::as_str)
+        self.nodes.get(id).map_or(id, Node::hostname)
+    }
+
+    fn is_translated(&self, id: &str) -> bool {
+        self.nodes.get(id).is_some_and(Node::is_translated)
+    }
+
+    /// Describes the way that packets take to the peer.
+    fn describe(&self, path: &PeerPath) -> String {
+        match &path.tunnel {
+            _ if path.rtt.is_none() => "-".to_owned(),
+            None => "direct".to_owned(),
+            Some(tunnel) if tunnel.relay_id.is_empty() => format!("direct {}", tunnel.endpoint),
+            Some(tunnel) => format!("relay {}", self.hostname(&tunnel.relay_id)),
+        }
     }
 }
 
@@ -120,8 +133,17 @@ fn evaluate_diagnosis(
 
     for path in &probe.paths {
         let to = names.hostname(&path.node_id);
-        rows.push(row(name, from, to, probe, path));
-        for violation in find_violations(encrypted, probe, path) {
+        rows.push(row(name, from, to, probe, path).set("Path", names.describe(path)));
+
+        let crosses_nat =
+            names.is_translated(&diagnosis.node_id) || names.is_translated(&path.node_id);
+        let violations = if path.rtt.is_none() && !encrypted && crosses_nat {
+            let (cause, remedy) = UNENCRYPTED_ACROSS_NAT;
+            vec![format!("{cause}: {remedy}")]
+        } else {
+            find_violations(encrypted, probe, path)
+        };
+        for violation in violations {
             errors.push(anyhow!("network {name}: from {from} to {to}: {violation}"));
         }
     }
@@ -161,7 +183,7 @@ fn format_millis(time: Duration) -> String {
 fn find_violations(encrypted: bool, probe: &NetworkProbeResult, path: &PeerPath) -> Vec<String> {
     let mut violations = Vec::new();
     if path.rtt.is_none() {
-        violations.push("no packets are delivered".to_owned());
+        violations.push("no packets are delivered: run 'swarmctl doctor' for the cause".to_owned());
     } else if path.path_mtu < probe.mtu {
         violations.push(format!(
             "packets larger than {} bytes are dropped, but the network MTU is {}: recreate the \
@@ -218,6 +240,6 @@ mod tests {
         );
         assert_eq!(row("app", "a", "b", &probe, &path)["PathMTU"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
-        assert_eq!(find_violations(true, &probe, &path), ["no packets are delivered"]);
+        assert_eq!(find_violations(true, &probe, &path), ["no packets are delivered: run 'swarmctl doctor' for the cause"]);
     }
 }

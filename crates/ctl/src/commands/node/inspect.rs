@@ -4,10 +4,11 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::Node;
 use swarm_docker_types::display::capitalize;
+use swarm_rpc::ListNodesRequest;
 
 use super::find;
 use crate::batch;
-use crate::client::Client;
+use crate::client::{Client, call};
 use crate::view::inspect::PrettyFlags;
 use swarm_docker_types::node::{availability, reachability, role, state};
 
@@ -25,11 +26,50 @@ impl InspectFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let (nodes, errors) =
             batch::find_all(&self.nodes, async |name| find(client, name).await).await;
-        self.pretty.print(&nodes, errors, swarm_docker_types::node::node, format_node)
+
+        // The names of other nodes are needed only to describe relayed paths.
+        let has_relayed_paths = nodes.iter().any(has_relayed_paths);
+        let others = if has_relayed_paths {
+            call!(client, list_nodes, ListNodesRequest::default())?.nodes
+        } else {
+            Vec::new()
+        };
+
+        let format = |node: &Node| format_node(node, &others);
+        self.pretty.print(&nodes, errors, swarm_docker_types::node::node, format)
     }
 }
 
-fn format_node(node: &Node) -> String {
+fn has_relayed_paths(node: &Node) -> bool {
+    node.description.as_ref().is_some_and(|description| !description.relayed_paths.is_empty())
+}
+
+/// Returns the lines about the node's addresses, and the peers that it reaches through a relay.
+fn format_data_path(node: &Node, others: &[Node]) -> Vec<String> {
+    let Some(description) = &node.description else { return Vec::new() };
+    let hostname = |id: &str| {
+        others.iter().find(|other| other.id == id).map_or(id, Node::hostname).to_owned()
+    };
+
+    let mut lines = vec!["Data Path:".to_owned()];
+    for (label, address) in [
+        (" Local Address:\t\t", description.data_path_addr.as_str()),
+        (" Local Address:\t\t", description.secondary_addr.as_str()),
+        (" Public Address:\t", description.public_addr.as_str()),
+        (" Observed Address:\t", node.observed_addr()),
+    ] {
+        if !address.is_empty() {
+            lines.push(format!("{label}{address}"));
+        }
+    }
+    for path in &description.relayed_paths {
+        let (to, relay) = (hostname(&path.node_id), hostname(&path.relay_id));
+        lines.push(format!(" Relayed:\t\tto {to} through {relay}"));
+    }
+    lines
+}
+
+fn format_node(node: &Node, others: &[Node]) -> String {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
     let description = node.description.clone().unwrap_or_default();
@@ -55,6 +95,8 @@ fn format_node(node: &Node) -> String {
         format!(" Availability:\t\t{}", capitalize(availability(spec.availability()))),
         format!(" Address:\t\t{}", status.addr),
     ]);
+
+    lines.extend(format_data_path(node, others));
 
     if let Some(manager) = &node.manager_status {
         lines.extend([

@@ -131,6 +131,9 @@ fn row(node: &Node, self_id: &str, root_digest: &str) -> Record {
     if !firewall.is_empty() {
         remarks.push(firewall.clone());
     }
+    if node.description.as_ref().is_some_and(|description| description.isolated) {
+        remarks.push("data path down".to_owned());
+    }
     if node.http_proxy_error().is_some() {
         remarks.push("HTTP proxy failing".to_owned());
     }

@@ -1,0 +1,164 @@
+//! Follows the paths of the tunnels to other nodes, and keeps new connections away from the nodes
+//! that have none. This needs no manager, and reacts long before one would mark a node as down.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use swarm_api::{NetworkSpec, PeerAssignment, RelayedPath};
+use swarm_overlay_net::{MeshPeer, NetworkTable, TunnelPaths};
+
+use super::Networks;
+use crate::assignment::Assignments;
+
+/// Maximum number of relayed paths in the node's description.
+const MAX_REPORTED_PATHS: usize = 16;
+
+/// The ready nodes that share an encrypted network with this one, but cannot be reached.
+pub(crate) struct DeadPaths<'a> {
+    pub peers: Vec<&'a PeerAssignment>,
+    /// Whether there are several and no others, which suggests that the fault is on this node.
+    pub is_isolated: bool,
+}
+
+impl Networks {
+    /// Applies the assignments again whenever a peer becomes reachable or unreachable.
+    pub(super) async fn watch_paths(&self) {
+        loop {
+            let known = self.shared.paths.borrow().clone();
+            let paths = self.shared.net.wait_for_paths(&known).await;
+            log_changes(&known, &paths);
+
+            let affects_balancing = paths.unreachable != known.unreachable;
+            self.shared.paths.send_replace(paths);
+            if affects_balancing {
+                self.shared.reapply.notify_one();
+            }
+        }
+    }
+
+    /// Returns the paths through relays, for the node's description.
+    pub(crate) fn relayed_paths(&self) -> Vec<RelayedPath> {
+        let paths = self.shared.paths.borrow();
+        let mut relayed = Vec::new();
+        for (node_id, relay_id) in paths.relayed.iter().take(MAX_REPORTED_PATHS) {
+            relayed.push(RelayedPath { node_id: node_id.clone(), relay_id: relay_id.clone() });
+        }
+        relayed
+    }
+
+    pub(crate) fn dead_paths<'a>(&self, assignments: &'a Assignments) -> DeadPaths<'a> {
+        dead_paths(assignments, &self.shared.paths.borrow().unreachable)
+    }
+}
+
+fn log_changes(old: &TunnelPaths, new: &TunnelPaths) {
+    for peer in new.unreachable.difference(&old.unreachable) {
+        tracing::info!(peer, "tunnel is down; avoiding the node's tasks");
+    }
+    for peer in old.unreachable.difference(&new.unreachable) {
+        tracing::info!(peer, "tunnel is no longer down");
+    }
+    for (peer, relay) in &new.relayed {
+        if old.relayed.get(peer) != Some(relay) {
+            tracing::info!(peer, relay, "tunnel uses a relay");
+        }
+    }
+}
+
+fn dead_paths<'a>(assignments: &'a Assignments, unreachable: &BTreeSet<String>) -> DeadPaths<'a> {
+    if unreachable.is_empty() {
+        return DeadPaths { peers: Vec::new(), is_isolated: false };
+    }
+
+    let mut peers = Vec::new();
+    let mut has_reachable_peer = false;
+    for peer in assignments.peers.values() {
+        if !peer.ready || !shares_encrypted_network(assignments, peer) {
+            continue;
+        }
+        if unreachable.contains(&peer.id) {
+            peers.push(&**peer);
+        } else {
+            has_reachable_peer = true;
+        }
+    }
+    DeadPaths { is_isolated: peers.len() > 1 && !has_reachable_peer, peers }
+}
+
+fn shares_encrypted_network(assignments: &Assignments, peer: &PeerAssignment) -> bool {
+    peer.attachments.iter().any(|attachment| {
+        let network = assignments.networks.get(attachment.network_id());
+        network.is_some_and(|network| network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted))
+    })
+}
+
+/// Removes the backends on unreachable nodes from each virtual IP that has others. Their routes
+/// remain, so established connections survive a short fault.
+pub(super) fn avoid_unreachable(table: &mut NetworkTable, unreachable: &BTreeSet<String>) {
+    // An unencrypted network uses another port, about which the tunnel knows nothing.
+    if !table.encrypted || unreachable.is_empty() {
+        return;
+    }
+
+    let peers = table.peers.iter().filter(|peer| unreachable.contains(&peer.id));
+    let nodes: BTreeSet<Ipv4Addr> = peers.map(|peer| peer.node_address).collect();
+    let endpoints = table.endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node_address));
+    let avoided: BTreeSet<Ipv4Addr> = endpoints.map(|endpoint| endpoint.address).collect();
+
+    for vip in &mut table.vips {
+        if vip.backends.iter().any(|backend| !avoided.contains(backend)) {
+            vip.backends.retain(|backend| !avoided.contains(backend));
+        }
+    }
+}
+
+/// Adds the addresses through which this node joined to the endpoints of the managers. A manager
+/// behind 1:1 NAT may not know its own public address.
+pub(super) fn add_join_addresses(managers: &mut [MeshPeer], addresses: &[IpAddr]) {
+    for address in addresses {
+        if managers.iter().any(|manager| manager.endpoints.contains(address)) {
+            continue;
+        }
+        for manager in managers.iter_mut() {
+            manager.endpoints.push(*address);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::id::Id;
+
+    use super::*;
+    use crate::networks::plan::network_table;
+    use crate::networks::plan::tests::fixture;
+
+    #[test]
+    fn avoids_unreachable_backends_only_while_others_exist() {
+        let (assignments, network) = fixture();
+        let unreachable = BTreeSet::from(["n2".to_owned()]);
+        let (local, remote) = (Ipv4Addr::new(10, 0, 1, 5), Ipv4Addr::new(10, 0, 1, 6));
+        let mut table = network_table(&assignments, &network, Id::new("n1")).unwrap();
+        assert_eq!(table.vips[0].backends, [local, remote]);
+
+        avoid_unreachable(&mut table, &unreachable);
+        assert_eq!(table.vips[0].backends, [local]);
+        assert_eq!(table.endpoints.len(), 2, "routes should remain");
+
+        table.vips[0].backends = vec![remote];
+        avoid_unreachable(&mut table, &unreachable);
+        assert_eq!(table.vips[0].backends, [remote]);
+    }
+
+    #[test]
+    fn reports_only_peers_that_share_a_network() {
+        let (mut assignments, network) = fixture();
+        let unreachable = BTreeSet::from(["n2".to_owned()]);
+        assert!(dead_paths(&assignments, &unreachable).peers.is_empty());
+
+        assignments.networks.insert(network.id().to_owned(), network.into());
+        let dead = dead_paths(&assignments, &unreachable);
+        assert_eq!(dead.peers.len(), 1);
+        assert!(!dead.is_isolated, "either of two nodes may be at fault");
+    }
+}
