@@ -78,7 +78,11 @@ impl NodeInfo {
 
     /// Sets the address that a router translates to this node's, and the node's address of the
     /// other IP version.
-    pub fn with_endpoints(self, public_addr: Option<IpAddr>, secondary_addr: Option<IpAddr>) -> Self {
+    pub fn with_endpoints(
+        self,
+        public_addr: Option<IpAddr>,
+        secondary_addr: Option<IpAddr>,
+    ) -> Self {
         Self { public_addr, secondary_addr, ..self }
     }
 

@@ -32,7 +32,8 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{DnsConfig, Network, NetworkAssignment, Node, Task, TunnelKey};
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
-    Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, TunnelPaths, UsernsConfig,
+    Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, TunnelPaths,
+    UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -183,7 +184,15 @@ pub enum ApplyError {
 
 impl Networks {
     pub(crate) fn new(config: NetworksConfig) -> Self {
-        let NetworksConfig { net, node_id, listen_addr, join_addresses, attachments, sandboxes, cancel } = config;
+        let NetworksConfig {
+            net,
+            node_id,
+            listen_addr,
+            join_addresses,
+            attachments,
+            sandboxes,
+            cancel,
+        } = config;
         let shared = Shared {
             net,
             node_id,

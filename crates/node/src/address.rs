@@ -1,11 +1,14 @@
-//! Parses user-supplied addresses: an IP address or interface name with an optional port. If no
-//! address is specified, the host's only address is used.
+//! Parses user-supplied addresses: an IP address or interface name with an optional port. `host`
+//! reads the host's addresses, `node` selects this node's among them, and `listen` binds the cluster
+//! port.
 
+pub mod host;
+pub mod listen;
 pub mod node;
 
 use std::net::{IpAddr, SocketAddr};
 
-use nix::ifaddrs::getifaddrs;
+pub use self::host::interface_addrs;
 
 /// Default port for communication between nodes.
 pub const DEFAULT_PORT: u16 = 2377;
@@ -19,7 +22,9 @@ pub enum AddressError {
     AmbiguousInterface { name: String, count: usize },
     #[error("this host has no address reachable by other nodes: specify one with --advertise-addr")]
     NoAddress,
-    #[error("this host has multiple addresses ({0}): specify one with --advertise-addr")]
+    #[error(
+        "this host has multiple addresses ({0}) and no default route: specify one with --advertise-addr"
+    )]
     Ambiguous(String),
     #[error("invalid port in \"{0}\": expected a number from 1 to 65535")]
     InvalidPort(String),
@@ -31,48 +36,6 @@ pub enum AddressError {
 
 /// Interface name and one of its addresses.
 pub type InterfaceAddr = (String, IpAddr);
-
-/// Returns the host's addresses, excluding loopback and link-local addresses.
-pub fn interface_addrs() -> Vec<InterfaceAddr> {
-    let Ok(list) = getifaddrs() else { return Vec::new() };
-
-    let mut addrs = Vec::new();
-    for interface in list {
-        let Some(address) = interface.address else { continue };
-        let ip = if let Some(v4) = address.as_sockaddr_in() {
-            IpAddr::V4(v4.ip())
-        } else if let Some(v6) = address.as_sockaddr_in6() {
-            IpAddr::V6(v6.ip())
-        } else {
-            continue;
-        };
-
-        if !ip.is_loopback() && !is_link_local(ip) {
-            addrs.push((interface.interface_name, ip));
-        }
-    }
-    addrs
-}
-
-fn is_link_local(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    }
-}
-
-/// Returns the source address of the IPv4 route to `remote` (`HOST:PORT`), unless it is a loopback
-/// address. No packet is sent to `remote`.
-pub async fn source_addr(remote: &str) -> Option<IpAddr> {
-    let remote = tokio::net::lookup_host(remote).await.ok()?.find(SocketAddr::is_ipv4)?;
-
-    // Connecting a UDP socket only selects a route and a source address.
-    let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await.ok()?;
-    socket.connect(remote).await.ok()?;
-
-    let source = socket.local_addr().ok()?.ip();
-    if source.is_loopback() { None } else { Some(source) }
-}
 
 /// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`,
 /// `[2001:db8::1]:2377`.
@@ -104,38 +67,20 @@ pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, Add
     }
 }
 
-/// Returns the address to advertise to other nodes: `explicit` if set, otherwise the listen address
-/// unless it is a wildcard, otherwise the host's only address.
-pub fn advertise_addr(
-    explicit: Option<&str>,
-    listen: SocketAddr,
+/// Parses the address to advertise to other nodes. Its port defaults to `listen_port`.
+pub fn parse_advertised(
+    text: &str,
+    listen_port: u16,
     interfaces: &[InterfaceAddr],
 ) -> Result<SocketAddr, AddressError> {
-    if let Some(text) = explicit {
-        let address = parse(text, interfaces)?;
-        if address.ip().is_unspecified() {
-            return Err(AddressError::Unspecified(address.ip()));
-        }
-
-        let has_port = text.parse::<SocketAddr>().is_ok();
-        let port = if has_port { address.port() } else { listen.port() };
-        return Ok(SocketAddr::new(address.ip(), port));
+    let address = parse(text, interfaces)?;
+    if address.ip().is_unspecified() {
+        return Err(AddressError::Unspecified(address.ip()));
     }
 
-    if !listen.ip().is_unspecified() {
-        return Ok(listen);
-    }
-
-    let candidates: Vec<IpAddr> =
-        interfaces.iter().map(|(_, ip)| *ip).filter(IpAddr::is_ipv4).collect();
-    match candidates.as_slice() {
-        [] => Err(AddressError::NoAddress),
-        [ip] => Ok(SocketAddr::new(*ip, listen.port())),
-        multiple => {
-            let list: Vec<String> = multiple.iter().map(IpAddr::to_string).collect();
-            Err(AddressError::Ambiguous(list.join(", ")))
-        }
-    }
+    let has_port = text.parse::<SocketAddr>().is_ok();
+    let port = if has_port { address.port() } else { listen_port };
+    Ok(SocketAddr::new(address.ip(), port))
 }
 
 #[cfg(test)]
@@ -157,19 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn autodetection_requires_exactly_one_address() {
-        let any = "0.0.0.0:2377".parse().unwrap();
-        assert!(matches!(advertise_addr(None, any, &host()), Err(AddressError::Ambiguous(_))));
-        let one = advertise_addr(None, any, &host()[..1]).unwrap();
-        assert_eq!(one.to_string(), "192.0.2.1:2377");
-        assert_eq!(advertise_addr(None, any, &[]), Err(AddressError::NoAddress));
-    }
-
-    #[test]
     fn advertised_address_uses_listen_port_and_rejects_wildcard() {
-        let any = "0.0.0.0:4000".parse().unwrap();
-        let actual = advertise_addr(Some("eth1"), any, &host()).unwrap();
+        let actual = parse_advertised("eth1", 4000, &host()).unwrap();
         assert_eq!(actual.to_string(), "198.51.100.1:4000");
-        assert!(advertise_addr(Some("0.0.0.0"), any, &host()).is_err());
+        assert!(parse_advertised("0.0.0.0", 4000, &host()).is_err());
     }
 }

@@ -158,7 +158,8 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
         "--advertise-addr is required: specify the address at which other nodes can reach this \
          node",
     )?;
-    let advertise = address::advertise_addr(Some(advertise_addr), listen, &interfaces)?;
+    let advertise = address::parse_advertised(advertise_addr, listen.port(), &interfaces)?;
+    // The daemon replaces an address that the host does not have when it starts.
     let data_path = match &args.data_path_addr {
         Some(text) => address::parse(text, &interfaces)?.ip(),
         None => advertise.ip(),
@@ -173,6 +174,7 @@ fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings
         managers: vec![advertise.to_string()],
         requested: RequestedAddresses::from_args(args),
         flags: RequestedAddresses::from_args(args),
+        ..Settings::default()
     })
 }
 

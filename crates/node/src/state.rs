@@ -201,6 +201,7 @@ mod tests {
             managers: vec!["192.0.2.1:2377".into()],
             requested: RequestedAddresses::default(),
             flags: RequestedAddresses::default(),
+            ..Settings::default()
         }
     }
 

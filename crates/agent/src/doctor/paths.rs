@@ -235,7 +235,8 @@ mod tests {
 
     fn diagnose(path: PeerPath, encrypted: bool) -> Option<(String, String)> {
         let peer = PeerAssignment { data_path_addr: "192.0.2.2".into(), ..Default::default() };
-        let link = PathRequirements { peer: &peer, port: 4790, mtu: 1390, encrypted, crosses_nat: false };
+        let link =
+            PathRequirements { peer: &peer, port: 4790, mtu: 1390, encrypted, crosses_nat: false };
         diagnose_path(&path, &link).map(|problem| (problem.problem, problem.remedy))
     }
 
@@ -260,7 +261,10 @@ mod tests {
     fn summarizes_a_problem_of_many_paths() {
         let path = |n: u32, problem: &str| {
             let (hostname, remedy) = (format!("w{n:02}"), format!("check {n}"));
-            (PathProblem { hostname, unreachable_id: None, problem: problem.into(), remedy }, vec!["net".to_owned()])
+            (
+                PathProblem { hostname, unreachable_id: None, problem: problem.into(), remedy },
+                vec!["net".to_owned()],
+            )
         };
         let problems = (1..50).map(|n| path(n, "no reply")).chain([path(50, "small MTU")]);
         let mut report = Report::default();

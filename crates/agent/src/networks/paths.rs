@@ -102,7 +102,8 @@ pub(super) fn avoid_unreachable(table: &mut NetworkTable, unreachable: &BTreeSet
 
     let peers = table.peers.iter().filter(|peer| unreachable.contains(&peer.id));
     let nodes: BTreeSet<Ipv4Addr> = peers.map(|peer| peer.node_address).collect();
-    let endpoints = table.endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node_address));
+    let endpoints =
+        table.endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node_address));
     let avoided: BTreeSet<Ipv4Addr> = endpoints.map(|endpoint| endpoint.address).collect();
 
     for vip in &mut table.vips {

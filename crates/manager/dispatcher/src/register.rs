@@ -237,7 +237,9 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     let mut sanitized =
         NodeDescription { host_routes: sanitize_routes(&reported.host_routes), ..reported.clone() };
     sanitized.client_addrs.truncate(MAX_CLIENT_ADDRS);
-    sanitized.relayed_paths.retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
+    sanitized
+        .relayed_paths
+        .retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
     sanitized.relayed_paths.truncate(MAX_RELAYED_PATHS);
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
     sanitized.host_ports.truncate(MAX_HOST_PORTS);

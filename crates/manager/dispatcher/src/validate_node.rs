@@ -54,7 +54,8 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
         )));
     }
 
-    for addr in [&description.data_path_addr, &description.secondary_addr, &description.public_addr] {
+    for addr in [&description.data_path_addr, &description.secondary_addr, &description.public_addr]
+    {
         if !addr.is_empty() && !is_canonical_unicast(addr) {
             let message = format!("invalid data-path address {addr:?}: expected a unicast address");
             return Err(ApiError::Invalid(message));
@@ -109,8 +110,10 @@ pub(super) fn observed_addr(stored: &Node, updated: &Node, remote_ip: Option<IpA
     }
 
     // A manager in the node's own site sees the local address, which proves nothing about NAT.
-    let has_moved =
-        stored.description.as_ref().is_none_or(|old| old.data_path_addr != description.data_path_addr);
+    let has_moved = stored
+        .description
+        .as_ref()
+        .is_none_or(|old| old.data_path_addr != description.data_path_addr);
     if has_moved { String::new() } else { stored.observed_addr().to_owned() }
 }
 

@@ -1,98 +1,241 @@
-//! This node's addresses. They are resolved at every start, because the host's addresses or the
-//! daemon's flags may have changed.
+//! Selects this node's addresses from what the user requested and what the host has. Performs no
+//! I/O.
+//!
+//! Only the request is configuration. The result is saved too, but merely so that the node keeps
+//! its address while the host has it, and knows which interface to follow when it does not. A
+//! requested address that no interface has ever had is *public*: a router translates it.
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::address::{self, AddressError, InterfaceAddr};
-use crate::state::settings::{RequestedAddresses, Settings};
+use crate::address::host::HostAddresses;
+use crate::address::{self, AddressError};
+use crate::state::settings::{Interfaces, RequestedAddresses, Settings};
 
-/// Listen, advertise and data path addresses of this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeAddresses {
-    pub listen: SocketAddr,
-    pub advertise: SocketAddr,
-    pub data_path: IpAddr,
-}
-
-impl NodeAddresses {
-    /// Resolves `request` against the host's interfaces.
-    pub fn resolve(
-        request: &RequestedAddresses,
-        interfaces: &[InterfaceAddr],
-    ) -> Result<Self, AddressError> {
-        let listen = address::parse(&request.listen, interfaces)?;
-
-        let explicit = Some(request.advertise.as_str()).filter(|text| !text.is_empty());
-        let advertise = address::advertise_addr(explicit, listen, interfaces)?;
-
-        let data_path = if request.data_path.is_empty() {
-            advertise.ip()
-        } else {
-            let ip = address::parse(&request.data_path, interfaces)?.ip();
-            if ip.is_unspecified() {
-                return Err(AddressError::InvalidDataPath(request.data_path.clone()));
-            }
-            ip
-        };
-
-        Ok(Self { listen, advertise, data_path })
-    }
-
-    /// Resolves the current addresses from the `saved` settings, the flags and the host's
-    /// interfaces.
-    pub fn current(
-        saved: &Settings,
-        flags: &RequestedAddresses,
-        interfaces: &[InterfaceAddr],
-    ) -> Result<Self, AddressError> {
-        let request = effective_request(saved, flags);
-        Self::resolve(&pin_detected_address(request, saved, interfaces), interfaces)
-    }
-
-    /// Returns whether `settings` already contains these addresses.
-    pub fn matches(&self, settings: &Settings) -> bool {
-        let Settings { listen_addr, advertise_addr, data_path_addr, .. } = settings;
-        self.listen.to_string() == *listen_addr
-            && self.advertise.to_string() == *advertise_addr
-            && self.data_path.to_string() == *data_path_addr
-    }
-
-    /// Writes the addresses to `settings` and updates this node's entry in the manager list.
-    pub fn write_to(&self, settings: &mut Settings) {
-        let previous = std::mem::replace(&mut settings.advertise_addr, self.advertise.to_string());
-        settings.listen_addr = self.listen.to_string();
-        settings.data_path_addr = self.data_path.to_string();
-
-        for manager in &mut settings.managers {
-            if *manager == previous {
-                manager.clone_from(&settings.advertise_addr);
-            }
-        }
-    }
-}
-
-/// Returns the settings for this daemon start. A flag overrides the saved request only if it has
-/// changed since the last start. An autodetected address is retained while the host still has it.
-/// If resolution fails, the saved addresses are kept.
+/// Returns `saved` with the addresses for the current flags and host. A flag overrides the saved
+/// request only if it has changed since the last start. If resolution fails, the saved addresses
+/// are kept, and `doctor` reports that the host does not have them.
 pub fn refresh_settings(
     saved: &Settings,
     flags: &RequestedAddresses,
-    interfaces: &[InterfaceAddr],
+    host: &HostAddresses,
 ) -> Settings {
     let mut settings = saved.clone();
     settings.requested = effective_request(saved, flags);
     settings.flags.clone_from(flags);
 
-    match NodeAddresses::current(saved, flags, interfaces) {
-        Ok(addresses) => addresses.write_to(&mut settings),
+    // An interface belongs to the address that was requested when it was recorded.
+    let Settings { requested, interfaces, .. } = &mut settings;
+    if requested.listen != saved.requested.listen {
+        interfaces.listen.clear();
+    }
+    if requested.advertise != saved.requested.advertise {
+        interfaces.advertise.clear();
+    }
+    if requested.data_path != saved.requested.data_path {
+        interfaces.requested_data_path.clear();
+    }
+
+    match resolve(&settings, host) {
+        Ok(resolved) => resolved,
         Err(error) => {
-            tracing::warn!(
-                %error,
-                "failed to resolve node addresses; keeping the previous addresses"
-            );
+            tracing::warn!(%error, "failed to resolve node addresses; keeping the previous ones");
+            settings
         }
     }
-    settings
+}
+
+/// Returns `previous` with the addresses for its request. A new node has no previous addresses.
+pub fn resolve(previous: &Settings, host: &HostAddresses) -> Result<Settings, AddressError> {
+    let Settings { requested, interfaces, .. } = previous;
+    let old_local = previous.data_path_addr.parse::<IpAddr>().ok();
+    let detect = || detect(old_local, &interfaces.local, host);
+
+    let mut listen = address::parse(&requested.listen, &host.assigned)?;
+    let listened = follow(listen.ip(), &interfaces.listen, ip_of(&previous.listen_addr), host);
+    listen.set_ip(listened.address);
+
+    let (advertised, advertise_port) = if !requested.advertise.is_empty() {
+        let wanted =
+            address::parse_advertised(&requested.advertise, listen.port(), &host.assigned)?;
+        let old = ip_of(&previous.advertise_addr);
+        (follow(wanted.ip(), &interfaces.advertise, old, host), wanted.port())
+    } else if listen.ip().is_unspecified() {
+        (detect()?, listen.port())
+    } else {
+        (listened.clone(), listen.port())
+    };
+
+    let data_path = if requested.data_path.is_empty() {
+        None
+    } else {
+        let wanted = address::parse(&requested.data_path, &host.assigned)?.ip();
+        if wanted.is_unspecified() {
+            return Err(AddressError::InvalidDataPath(requested.data_path.clone()));
+        }
+        Some(follow(wanted, &interfaces.requested_data_path, old_local, host))
+    };
+
+    // Container traffic uses the first of the requested addresses that the host has.
+    let wanted: Vec<&Selected> = data_path.iter().chain([&advertised]).collect();
+    let public = wanted.iter().find(|selected| selected.is_public());
+    let local = match wanted.iter().find(|selected| !selected.is_public()) {
+        Some(selected) => Selected::clone(selected),
+        None if !listened.is_public() => listened.clone(),
+        None => detect()?,
+    };
+
+    let mut settings = previous.clone();
+    settings.listen_addr = listen.to_string();
+    settings.advertise_addr = SocketAddr::new(advertised.address, advertise_port).to_string();
+    settings.data_path_addr = local.address.to_string();
+    settings.public_addr = public.map(|selected| selected.address);
+    settings.interfaces = Interfaces {
+        listen: listened.interface.clone(),
+        advertise: advertised.interface.clone(),
+        requested_data_path: data_path.iter().map(|selected| selected.interface.clone()).collect(),
+        local: local.interface,
+    };
+
+    for manager in &mut settings.managers {
+        if *manager == previous.advertise_addr {
+            manager.clone_from(&settings.advertise_addr);
+        }
+    }
+    Ok(settings)
+}
+
+/// Returns the address of the other IP version on the interface of the node's local address.
+pub fn secondary_addr(settings: &Settings, host: &HostAddresses) -> Option<IpAddr> {
+    let local: IpAddr = settings.data_path_addr.parse().ok()?;
+    host.find(&settings.interfaces.local, |address| address.is_ipv4() != local.is_ipv4())
+}
+
+/// Returns the address at which the node reaches its own cluster port, if the advertised one is
+/// public.
+pub fn own_addr(settings: &Settings) -> Option<SocketAddr> {
+    let mut listen: SocketAddr = settings.listen_addr.parse().ok()?;
+    if settings.public_addr.is_none() || !settings.interfaces.advertise.is_empty() {
+        return None;
+    }
+
+    if listen.ip().is_unspecified() {
+        listen.set_ip(settings.data_path_addr.parse().ok()?);
+    }
+    Some(listen)
+}
+
+/// An address, and the interface that has or had it.
+#[derive(Debug, Clone)]
+struct Selected {
+    address: IpAddr,
+    /// Empty if there is none.
+    interface: String,
+}
+
+impl Selected {
+    fn new(address: IpAddr, interface: &str) -> Self {
+        Self { address, interface: interface.to_owned() }
+    }
+
+    fn on_host(address: IpAddr, host: &HostAddresses) -> Option<Self> {
+        Some(Self::new(address, host.interface_of(address)?))
+    }
+
+    /// Returns whether no interface is known to have the address. That includes the wildcard.
+    fn is_public(&self) -> bool {
+        self.interface.is_empty() && !self.address.is_loopback()
+    }
+}
+
+/// Returns `wanted`, unless `interface` had it and now has another address instead. `previous` is
+/// the last result.
+fn follow(
+    wanted: IpAddr,
+    interface: &str,
+    previous: Option<IpAddr>,
+    host: &HostAddresses,
+) -> Selected {
+    if let Some(selected) = Selected::on_host(wanted, host) {
+        return selected;
+    }
+    if interface.is_empty() {
+        return Selected::new(wanted, "");
+    }
+
+    // The user may have chosen a private address in order to stay off the public one next to it.
+    let may_replace = |address: IpAddr| is_private(address) || !is_private(wanted);
+    successor(previous.unwrap_or(wanted), interface, host, may_replace)
+}
+
+/// Returns the address that has replaced `previous` on its interface, or else `previous`.
+///
+/// Other interfaces are never considered, even if this one no longer exists. It may be a VPN that
+/// is restarting, and the traffic must then not move to a public network.
+fn successor(
+    previous: IpAddr,
+    interface: &str,
+    host: &HostAddresses,
+    may_replace: impl Fn(IpAddr) -> bool,
+) -> Selected {
+    if let Some(selected) = Selected::on_host(previous, host) {
+        return selected;
+    }
+
+    let is_suitable =
+        |address: IpAddr| address.is_ipv4() == previous.is_ipv4() && may_replace(address);
+    Selected::new(host.find(interface, is_suitable).unwrap_or(previous), interface)
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => v4.is_private(),
+        IpAddr::V6(v6) => v6.is_unique_local(),
+    }
+}
+
+/// Returns the local address of a node for which none was requested.
+fn detect(
+    previous: Option<IpAddr>,
+    interface: &str,
+    host: &HostAddresses,
+) -> Result<Selected, AddressError> {
+    let Some(previous) = previous else { return choose_address(host) };
+    if !interface.is_empty() {
+        return Ok(successor(previous, interface, host, |_| true));
+    }
+
+    // The settings were written by an earlier version, or by a recovery.
+    match Selected::on_host(previous, host) {
+        Some(selected) => Ok(selected),
+        None => choose_address(host),
+    }
+}
+
+/// Returns the address through which the host reaches others, or else its only one. IPv4 has
+/// precedence.
+fn choose_address(host: &HostAddresses) -> Result<Selected, AddressError> {
+    if let Some(selected) = host.routed.and_then(|routed| Selected::on_host(routed, host)) {
+        return Ok(selected);
+    }
+
+    // The source of an IPv6 route can be a temporary address, next to a stable one.
+    let has_ipv4 = host.assigned.iter().any(|(_, address)| address.is_ipv4());
+    let is_ipv6 = host.routed.map_or(!has_ipv4, |routed| routed.is_ipv6());
+    let candidates: Vec<_> =
+        host.assigned.iter().filter(|(_, address)| address.is_ipv6() == is_ipv6).collect();
+
+    match candidates.as_slice() {
+        [] => Err(AddressError::NoAddress),
+        [(interface, address)] => Ok(Selected::new(*address, interface)),
+        several => {
+            let list: Vec<String> = several.iter().map(|(_, ip)| ip.to_string()).collect();
+            Err(AddressError::Ambiguous(list.join(", ")))
+        }
+    }
+}
+
+fn ip_of(socket_addr: &str) -> Option<IpAddr> {
+    socket_addr.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
 /// Combines the saved request with the flags that changed since the last daemon start.
@@ -111,95 +254,5 @@ fn choose(flag: &str, previous_flag: &str, saved: &str) -> String {
     if flag.is_empty() || flag == previous_flag { saved.to_owned() } else { flag.to_owned() }
 }
 
-/// Pins the previously detected address if no address is requested and the host still has it, so
-/// that adding an address to the host does not change the node's address.
-fn pin_detected_address(
-    mut request: RequestedAddresses,
-    saved: &Settings,
-    interfaces: &[InterfaceAddr],
-) -> RequestedAddresses {
-    let listens_on_wildcard = address::parse(&request.listen, interfaces)
-        .is_ok_and(|listen| listen.ip().is_unspecified());
-    let is_autodetected = request.advertise.is_empty() && listens_on_wildcard;
-
-    if is_autodetected
-        && let Ok(last) = saved.advertise_addr.parse::<SocketAddr>()
-        && interfaces.iter().any(|(_, ip)| *ip == last.ip())
-    {
-        request.advertise = last.ip().to_string();
-    }
-    request
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn host(addresses: &[&str]) -> Vec<InterfaceAddr> {
-        let interface = |(n, ip): (usize, &&str)| (format!("eth{n}"), ip.parse().unwrap());
-        addresses.iter().enumerate().map(interface).collect()
-    }
-
-    fn request(listen: &str, advertise: &str) -> RequestedAddresses {
-        let (listen, advertise) = (listen.into(), advertise.into());
-        RequestedAddresses { listen, advertise, data_path: String::new() }
-    }
-
-    fn saved(requested: RequestedAddresses, flags: RequestedAddresses) -> Settings {
-        Settings {
-            listen_addr: "0.0.0.0:2377".into(),
-            advertise_addr: "192.0.2.1:2377".into(),
-            data_path_addr: "192.0.2.1".into(),
-            data_path_port: 4789,
-            managers: vec!["192.0.2.1:2377".into(), "192.0.2.9:2377".into()],
-            requested,
-            flags,
-        }
-    }
-
-    const ANY: &str = "0.0.0.0:2377";
-
-    #[test]
-    fn address_change_updates_settings_and_manager_list() {
-        let saved = saved(request(ANY, ""), request(ANY, ""));
-        let updated = refresh_settings(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
-        assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
-        assert_eq!(updated.data_path_addr, "192.0.2.7");
-        assert_eq!(updated.managers, ["192.0.2.7:2377", "192.0.2.9:2377"]);
-    }
-
-    #[test]
-    fn keeps_address_if_still_present_or_unresolvable() {
-        let saved = saved(request(ANY, ""), request(ANY, ""));
-        for addresses in [&["198.51.100.1", "192.0.2.1"][..], &[], &["192.0.2.7", "192.0.2.8"]] {
-            let updated = refresh_settings(&saved, &request(ANY, ""), &host(addresses));
-            assert_eq!(updated, saved, "{addresses:?}");
-        }
-    }
-
-    #[test]
-    fn interface_resolves_to_current_address() {
-        let saved = saved(request(ANY, "eth0"), request(ANY, ""));
-        let updated = refresh_settings(&saved, &request(ANY, ""), &host(&["192.0.2.7"]));
-        assert_eq!(updated.advertise_addr, "192.0.2.7:2377");
-    }
-
-    #[test]
-    fn only_changed_flags_override_saved_request() {
-        let saved = saved(request(ANY, "192.0.2.1"), request(ANY, "203.0.113.1"));
-        let interfaces = host(&["192.0.2.7"]);
-        let same = refresh_settings(&saved, &request(ANY, "203.0.113.1"), &interfaces);
-        assert_eq!(same.advertise_addr, "192.0.2.1:2377");
-        let flags = request("192.0.2.7:99", "192.0.2.7");
-        let moved = refresh_settings(&saved, &flags, &interfaces);
-        assert_eq!(
-            (moved.listen_addr.as_str(), moved.advertise_addr.as_str()),
-            ("192.0.2.7:99", "192.0.2.7:99")
-        );
-        assert_eq!(
-            refresh_settings(&moved, &flags, &interfaces),
-            moved,
-            "refresh should be idempotent"
-        );
-    }
-}
+mod tests;

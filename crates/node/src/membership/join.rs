@@ -1,6 +1,7 @@
 //! Implements `init`, which creates a cluster, and `join`, which joins one. A failed attempt leaves
 //! no state behind.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::{NodeRole, id};
@@ -11,8 +12,8 @@ use swarm_spec::data_path;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::address::node::NodeAddresses;
-use crate::address::{self, interface_addrs};
+use crate::address;
+use crate::address::host::{HostAddresses, lookup_all};
 use crate::host::{Host, NO_CLUSTER};
 use crate::membership::enrollment::{self, Enrollment, enroll, with_default_port};
 use crate::membership::member::bind_cluster_port;
@@ -50,7 +51,7 @@ impl Membership {
             advertise: request.advertise_addr,
             data_path: request.data_path_addr,
         };
-        let mut settings = new_settings(&self.host, requested, request.data_path_port)?;
+        let mut settings = new_settings(&self.host, requested, request.data_path_port, &[])?;
         settings.managers = vec![settings.advertise_addr.clone()];
 
         let cluster_id = id::random_id();
@@ -125,8 +126,9 @@ impl Membership {
             advertise: request.advertise_addr.clone(),
             data_path: request.data_path_addr.clone(),
         };
-        let requested = with_routed_address(&self.host, requested, &request.remote_addrs).await;
-        let mut settings = new_settings(&self.host, requested, 0)?;
+        let remotes: Vec<String> =
+            request.remote_addrs.iter().map(|remote| with_default_port(remote)).collect();
+        let mut settings = new_settings(&self.host, requested, 0, &lookup_all(&remotes).await)?;
 
         // Check the address before contacting a manager, so that a bind failure does not leave a
         // stale node in the cluster.
@@ -134,6 +136,7 @@ impl Membership {
 
         let enrollment = enroll(&self.host, &request, &token).await?;
         let Enrollment { identity, manager_addr, data_path_port } = enrollment;
+        settings.join_addrs = vec![manager_addr.clone()];
         settings.managers = vec![manager_addr];
         settings.data_path_port = data_path_port;
 
@@ -213,49 +216,22 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
     Ok((root, identity))
 }
 
-/// On a host with several addresses and no configured one, advertises the source address of the
-/// route to a manager, as Docker does.
-async fn with_routed_address(
-    host: &Host,
-    mut requested: RequestedAddresses,
-    managers: &[String],
-) -> RequestedAddresses {
-    let effective = requested.clone().with_fallback(&RequestedAddresses::from_args(&host.args));
-    let resolved = NodeAddresses::resolve(&effective, &interface_addrs());
-
-    if matches!(resolved, Err(address::AddressError::Ambiguous(_))) {
-        for manager in managers {
-            if let Some(ip) = address::source_addr(&with_default_port(manager)).await {
-                requested.advertise = ip.to_string();
-                break;
-            }
-        }
-    }
-    requested
-}
-
 /// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0
-/// selects the default.
+/// selects the default. Without any address, the route to one of `managers` determines it.
 fn new_settings(
     host: &Host,
     requested: RequestedAddresses,
     data_path_port: u32,
+    managers: &[IpAddr],
 ) -> Result<Settings, Status> {
     let flags = RequestedAddresses::from_args(&host.args);
-    let effective = requested.with_fallback(&flags);
-    let addresses =
-        NodeAddresses::resolve(&effective, &interface_addrs()).map_err(invalid_argument)?;
-    let data_path_port = data_path::resolve_port(data_path_port).map_err(invalid_argument)?;
-
-    Ok(Settings {
-        listen_addr: addresses.listen.to_string(),
-        advertise_addr: addresses.advertise.to_string(),
-        data_path_addr: addresses.data_path.to_string(),
-        data_path_port,
-        managers: Vec::new(),
-        requested: effective,
+    let unresolved = Settings {
+        data_path_port: data_path::resolve_port(data_path_port).map_err(invalid_argument)?,
+        requested: requested.with_fallback(&flags),
         flags,
-    })
+        ..Settings::default()
+    };
+    address::node::resolve(&unresolved, &HostAddresses::read(managers)).map_err(invalid_argument)
 }
 
 fn validate_pools(request: &InitRequest) -> Result<(), Status> {

@@ -100,10 +100,13 @@ impl KnownManagers {
     /// Updates the manager addresses in the settings, and on disk if they have changed.
     async fn save_managers(&self, managers: Vec<String>) {
         let mut settings = self.settings.lock().await;
-        if managers == settings.managers {
+        let is_advertised = |addr: &String| managers.contains(addr);
+        if managers == settings.managers && !settings.join_addrs.iter().any(is_advertised) {
             return;
         }
 
+        // The managers keep an address that they advertise up to date.
+        settings.join_addrs.retain(|addr| !is_advertised(addr));
         settings.managers = managers;
         if let Err(error) = self.state.save_settings(&settings) {
             tracing::warn!(%error, "failed to save manager addresses");
@@ -117,7 +120,8 @@ impl KnownManagers {
         let settings = self.settings.lock().await;
 
         let mut addresses = settings.managers.clone();
-        for (_, addr) in self.address_book.addresses() {
+        let announced = self.address_book.addresses().into_iter().map(|(_, addr)| addr);
+        for addr in announced.chain(settings.join_addrs.iter().cloned()) {
             if !addresses.contains(&addr) {
                 addresses.push(addr);
             }

@@ -3,6 +3,7 @@
 //!
 //! The member applies updates from the managers to its role, the manager list and the root CAs.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +28,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-use crate::address::interface_addrs;
-use crate::address::node::refresh_settings;
+use crate::address::host::{HostAddresses, lookup_all};
+use crate::address::listen::listen;
+use crate::address::node::{own_addr, refresh_settings, secondary_addr};
 use crate::docker;
 use crate::engine_service::EngineService;
 use crate::features::{self, ExternalSystems};
@@ -81,21 +83,18 @@ struct MemberInner {
 impl Member {
     /// Resumes the stored membership using the host's current addresses.
     pub async fn resume(host: &Arc<Host>, identity: Identity, saved: Settings) -> Result<Self> {
-        let settings = refresh_settings(
-            &saved,
-            &RequestedAddresses::from_args(&host.args),
-            &interface_addrs(),
-        );
+        let settings = current_settings(host, &saved);
         if settings != saved {
             tracing::info!(
-                from = &saved.advertise_addr,
-                to = &settings.advertise_addr,
+                advertised = &settings.advertise_addr,
+                local = &settings.data_path_addr,
                 "node addresses changed"
             );
             host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
         }
 
-        let listener = bind_cluster_port(&settings).await?;
+        // The daemon must start without its address, so that `doctor` can report that.
+        let listener = bind(&settings, true)?;
         let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
 
@@ -149,7 +148,14 @@ impl Member {
         settings: Settings,
         listener: TcpListener,
     ) -> Result<Self> {
-        let credentials = Credentials::new(identity);
+        let mut credentials = Credentials::new(identity);
+        if let Some(local) = own_addr(&settings) {
+            credentials =
+                credentials.with_local_addr(settings.advertise_addr.clone(), local.to_string());
+        }
+
+        let join_addresses = lookup_all(&settings.join_addrs).await;
+        let secondary = secondary_addr(&settings, &HostAddresses::read(&[]));
         let net = host.network.open_for_member(&settings).await?;
 
         let node_info = NodeInfo::new(
@@ -159,6 +165,7 @@ impl Member {
             host.config.labels(),
             host.generic_resources.clone(),
         )
+        .with_endpoints(settings.public_addr, secondary)
         .with_client_endpoints(
             docker::client_addrs(&host.args, &settings),
             host.args.client_ports(),
@@ -177,6 +184,7 @@ impl Member {
             state_dir: host.state_dir.agent_dir(),
             run_dir: host.args.run_dir.clone(),
             managers: managers.watch_addresses(),
+            join_addresses,
             sandboxes: host.network.sandboxes.clone(),
             disk_pressure: host.disk_pressure.clone(),
             attachments: host.attachments.clone(),
@@ -460,8 +468,23 @@ impl MemberInner {
 
 /// Binds the listener for other nodes.
 pub async fn bind_cluster_port(settings: &Settings) -> Result<TcpListener> {
+    bind(settings, false)
+}
+
+fn bind(settings: &Settings, may_be_missing: bool) -> Result<TcpListener> {
     let addr = &settings.listen_addr;
-    TcpListener::bind(addr).await.with_context(|| format!("failed to listen on {addr}"))
+    let parsed = addr.parse().with_context(|| format!("invalid listen address {addr}"))?;
+    listen(parsed, may_be_missing).with_context(|| format!("failed to listen on {addr}"))
+}
+
+/// Returns `saved` with the addresses that the node should have now.
+pub fn current_settings(host: &Host, saved: &Settings) -> Settings {
+    let others = other_manager_addrs(saved);
+    let managers = others.iter().filter_map(|addr| addr.parse::<SocketAddr>().ok());
+    let managers: Vec<IpAddr> = managers.map(|addr| addr.ip()).collect();
+
+    let flags = RequestedAddresses::from_args(&host.args);
+    refresh_settings(saved, &flags, &HostAddresses::read(&managers))
 }
 
 fn other_manager_addrs(settings: &Settings) -> Vec<String> {

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -132,8 +132,9 @@ fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Resul
     };
 
     if let Some(text) = &addresses.advertise {
-        let any = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), listen.port());
-        let new_advertise = address::advertise_addr(Some(text), any, &interfaces)?;
+        let new_advertise = address::parse_advertised(text, listen.port(), &interfaces)?;
+        // The new address may be public, and must then not follow the interface of the old one.
+        settings.interfaces.advertise.clear();
 
         if listen.ip() == old_advertise.ip() && addresses.listen.is_none() {
             listen.set_ip(new_advertise.ip());
@@ -145,10 +146,13 @@ fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Resul
     }
 
     settings.listen_addr = listen.to_string();
-    if addresses.advertise.is_some() || addresses.listen.is_some() {
-        settings.requested.advertise.clone_from(&settings.advertise_addr);
-        settings.requested.listen.clone_from(&settings.listen_addr);
+    if let Some(text) = &addresses.advertise {
+        settings.requested.advertise.clone_from(text);
     }
+    if let Some(text) = &addresses.listen {
+        settings.requested.listen.clone_from(text);
+    }
+    settings.join_addrs.clear();
     settings.managers = vec![settings.advertise_addr.clone()];
     Ok(settings)
 }
@@ -179,7 +183,7 @@ mod tests {
             data_path_port: 4789,
             managers: vec!["192.0.2.1:2377".into(), "192.0.2.2:2377".into()],
             requested: Default::default(),
-            flags: Default::default(),
+            ..Settings::default()
         }
     }
 

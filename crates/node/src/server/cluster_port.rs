@@ -80,6 +80,8 @@ impl ClusterPort {
         {
             match accepted {
                 Ok((transport, remote)) => {
+                    // A dual-stack listener reports IPv4 clients as mapped IPv6 addresses.
+                    let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
                     let Some(permit) = handshakes.acquire(address_key(remote.ip())) else {
                         continue;
                     };

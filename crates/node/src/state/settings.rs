@@ -4,6 +4,7 @@
 //! If either file is corrupt or missing, it is restored from the other.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -15,22 +16,42 @@ pub const FILE: &str = "node.json";
 pub const BACKUP_FILE: &str = "node.json.bak";
 
 /// Settings determined by `init` or `join`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// ADDRESS:PORT to bind.
     pub listen_addr: String,
     /// ADDRESS:PORT advertised to other nodes.
     pub advertise_addr: String,
-    /// Address for overlay network traffic.
+    /// Local address for overlay network traffic.
     pub data_path_addr: String,
+    /// A requested address that no interface has, because a router translates it.
+    #[serde(default)]
+    pub public_addr: Option<IpAddr>,
+    #[serde(default)]
+    pub interfaces: Interfaces,
     /// Cluster-wide UDP port for overlay network traffic.
     pub data_path_port: u16,
     /// ADDRESS:PORT of each manager, as last reported by the managers.
     pub managers: Vec<String>,
+    /// HOST:PORT given to `join`, unless a manager advertises it. It may be the only way to a
+    /// manager, for example one behind NAT.
+    #[serde(default)]
+    pub join_addrs: Vec<String>,
     /// Requested addresses from which the addresses above were resolved.
     pub requested: RequestedAddresses,
     /// Addresses on the daemon's command line at its last start.
     pub flags: RequestedAddresses,
+}
+
+/// The interface on which each address was last seen, or an empty string if it never was. When an
+/// address disappears, the node takes the new address of that interface.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Interfaces {
+    pub listen: String,
+    pub advertise: String,
+    pub requested_data_path: String,
+    /// The interface of the address that overlay traffic actually uses.
+    pub local: String,
 }
 
 /// Addresses as specified by the user: IP addresses or interface names, with an optional port.
@@ -126,6 +147,7 @@ mod tests {
             managers: vec!["192.0.2.1:2377".into()],
             requested: RequestedAddresses::default(),
             flags: RequestedAddresses { advertise: "eth0".into(), ..Default::default() },
+            ..Settings::default()
         };
         settings.save(dir.path()).unwrap();
         let path = dir.path().join(FILE);

@@ -95,7 +95,10 @@ mod tests {
             parse(message.bytes()).unwrap()
         };
         let address = IpAddr::from([192, 0, 2, 1]);
-        assert_eq!(message(libc::IFA_F_SECONDARY), LinkAddress { link: 7, address, is_stable: true });
+        assert_eq!(
+            message(libc::IFA_F_SECONDARY),
+            LinkAddress { link: 7, address, is_stable: true }
+        );
         assert!(!message(libc::IFA_F_DEPRECATED).is_stable);
     }
 }

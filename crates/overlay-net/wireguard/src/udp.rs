@@ -149,7 +149,8 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
     let mut control = cmsg_space!(i32);
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
-    let received = recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
+    let received =
+        recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
 
     let message = match received {
         Ok(message) => message,
@@ -169,11 +170,7 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
         }
     }
 
-    Ok(Some(GroBatch {
-        length: message.bytes,
-        datagram_size: size.max(1),
-        from,
-    }))
+    Ok(Some(GroBatch { length: message.bytes, datagram_size: size.max(1), from }))
 }
 
 /// Converts a sender's address. A dual-stack socket reports IPv4 senders as mapped IPv6 addresses.

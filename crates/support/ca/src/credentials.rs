@@ -37,6 +37,8 @@ pub struct Credentials {
     open_connections: OpenConnections,
     changes: watch::Sender<()>,
     fallback: SharedFallback,
+    /// This node's advertised address, and the local one that replaces it.
+    local_alias: Option<Arc<(String, String)>>,
 }
 
 type SharedFallback = Arc<Mutex<Option<Arc<dyn Fallback>>>>;
@@ -61,6 +63,21 @@ impl Credentials {
             open_connections: OpenConnections::default(),
             changes: watch::Sender::new(()),
             fallback: Arc::default(),
+            local_alias: None,
+        }
+    }
+
+    /// Makes the channels to this node's `advertised` address connect to `local` instead. A host
+    /// behind NAT often cannot reach its own public address. Both are `host:port`.
+    pub fn with_local_addr(self, advertised: String, local: String) -> Self {
+        Self { local_alias: Some(Arc::new((advertised, local))), ..self }
+    }
+
+    /// Returns the address at which this node reaches `addr`.
+    fn dial_addr<'a>(&'a self, addr: &'a str) -> &'a str {
+        match self.local_alias.as_deref() {
+            Some((advertised, local)) if advertised == addr => local,
+            _ => addr,
         }
     }
 
@@ -139,7 +156,7 @@ impl Credentials {
             let current = fallback.lock().clone()?;
             current.attempt(&peer)
         };
-        lazy_channel(addr, node_id, move || credentials.client_tls(), make_attempt)
+        lazy_channel(self.dial_addr(addr), node_id, move || credentials.client_tls(), make_attempt)
     }
 
     /// Like [`Self::peer_channel`], but never uses the fallback. Managers accept connections, so a
@@ -156,7 +173,7 @@ impl Credentials {
 
     fn channel_with_server_name(&self, addr: &str, name: &str) -> Result<Channel, CaError> {
         let credentials = self.clone();
-        connect_lazily(addr, name, move || credentials.client_tls())
+        connect_lazily(self.dial_addr(addr), name, move || credentials.client_tls())
     }
 
     pub(crate) fn client_tls(&self) -> Result<ClientConfig, CaError> {

@@ -240,6 +240,9 @@ mod tests {
         );
         assert_eq!(row("app", "a", "b", &probe, &path)["PathMTU"], "1280 of 1390");
         let (probe, path) = probe_result(PeerPath::default(), 0);
-        assert_eq!(find_violations(true, &probe, &path), ["no packets are delivered: run 'swarmctl doctor' for the cause"]);
+        assert_eq!(
+            find_violations(true, &probe, &path),
+            ["no packets are delivered: run 'swarmctl doctor' for the cause"]
+        );
     }
 }

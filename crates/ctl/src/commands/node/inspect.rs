@@ -47,9 +47,8 @@ fn has_relayed_paths(node: &Node) -> bool {
 /// Returns the lines about the node's addresses, and the peers that it reaches through a relay.
 fn format_data_path(node: &Node, others: &[Node]) -> Vec<String> {
     let Some(description) = &node.description else { return Vec::new() };
-    let hostname = |id: &str| {
-        others.iter().find(|other| other.id == id).map_or(id, Node::hostname).to_owned()
-    };
+    let hostname =
+        |id: &str| others.iter().find(|other| other.id == id).map_or(id, Node::hostname).to_owned();
 
     let mut lines = vec!["Data Path:".to_owned()];
     for (label, address) in [

@@ -82,8 +82,11 @@ impl TestCluster {
         for (host_index, host) in self.hosts.iter().enumerate() {
             let peers = (0..self.hosts.len()).filter(|n| *n != host_index).map(underlay_address);
             let addresses = peers.chain(extra_nodes.iter().copied());
-            let peer =
-                |underlay: Ipv4Addr| MeshPeer { id: underlay.to_string(), endpoints: vec![underlay.into()], keys: vec![] };
+            let peer = |underlay: Ipv4Addr| MeshPeer {
+                id: underlay.to_string(),
+                endpoints: vec![underlay.into()],
+                keys: vec![],
+            };
             let mesh = Mesh { peers: addresses.map(peer).collect(), ..Mesh::default() };
             host.net.set_mesh(&mesh).await.unwrap();
         }
@@ -161,7 +164,10 @@ impl TestCluster {
         for (number, host) in self.hosts.iter().enumerate() {
             let mut peers = peers.clone();
             peers.remove(number);
-            host.net.set_mesh(&Mesh { secrets: vec![secret.clone()], peers, is_relay: false }).await.unwrap();
+            host.net
+                .set_mesh(&Mesh { secrets: vec![secret.clone()], peers, is_relay: false })
+                .await
+                .unwrap();
             let socket = host.config.run_dir.join("net/tunnel").join(SOCKET_NAME);
             let serve = move || {
                 let process_socket = socket.clone();

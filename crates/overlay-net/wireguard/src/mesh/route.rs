@@ -215,7 +215,12 @@ impl Routes {
 
     /// Returns the next round of a check, if it is due. `relays` lists the addresses of the
     /// possible relays, best first.
-    pub fn poll(&mut self, now: Instant, has_session: bool, relays: &[SocketAddr]) -> Option<Round> {
+    pub fn poll(
+        &mut self,
+        now: Instant,
+        has_session: bool,
+        relays: &[SocketAddr],
+    ) -> Option<Round> {
         let interval = self.interval()?;
         if !has_elapsed(self.probed_at, interval, now) {
             return None;

@@ -33,10 +33,11 @@ async fn rejects_address_of_another_live_node() {
     let leader = start_dispatcher(&world.store);
     let _w1 =
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
-    let status = register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
-        .await
-        .err()
-        .unwrap();
+    let status =
+        register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
+            .await
+            .err()
+            .unwrap();
     assert!(status.message().contains("10.0.0.1 is already used by node w1 (w1)"), "{status:?}");
     assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
     assert_eq!(world.get_node("w2").status.unwrap().message, status.message());
@@ -76,13 +77,17 @@ async fn address_owner_evicts_false_claimant() {
     let world = World::new(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let _w2 =
-        register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1")).await.unwrap();
+        register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
+            .await
+            .unwrap();
     let _w1 =
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
     assert_eq!(node_state(&world, "w1"), NodeState::NodeReady);
     assert_eq!(node_state(&world, "w2"), NodeState::NodeDown);
     assert!(!leader.dispatcher.shared.sessions.contains(Id::new("w2")));
-    let retry = register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1")).await;
+    let retry =
+        register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
+            .await;
     assert!(retry.err().unwrap().message().contains("is already used by node w1"));
 }
 
