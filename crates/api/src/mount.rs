@@ -6,8 +6,8 @@ use crate::generated::{ContainerSpec, Mount};
 
 /// Volume label that sets the write sharing mode.
 pub const SHARING_LABEL: &str = "swarm.sharing";
-/// Allowed values of [`SHARING_LABEL`]: any number of writers (the default), or one writer at a
-/// time.
+/// Allowed values of [`SHARING_LABEL`]: any number of writers, or one writer at a time. Without the
+/// label, replicas can share a volume, but a stateful task does not overlap with its replacement.
 pub const SHARING_MODES: [&str; 2] = ["all", "onewriter"];
 
 impl Type {

@@ -33,6 +33,12 @@ impl Volume {
         self.reverted_generation != 0 && self.reverted_generation == self.generation
     }
 
+    /// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the
+    /// volume is removed.
+    pub fn copy_name(&self) -> &str {
+        self.annotations.as_ref().map_or("", |annotations| &annotations.name)
+    }
+
     /// Returns a generation that has not been used before.
     pub fn allocate_generation(&mut self) -> u64 {
         self.last_generation = self.last_generation.max(self.generation).saturating_add(1);

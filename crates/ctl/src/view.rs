@@ -8,4 +8,5 @@ pub mod problems;
 pub mod progress;
 pub mod task_list;
 pub mod usage;
+pub mod unprotected_data;
 pub mod volume_progress;

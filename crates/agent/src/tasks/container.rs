@@ -341,6 +341,7 @@ impl Controller for ContainerController {
                 hostname: spec.effective_hostname(&container.id).to_owned(),
                 userns: userns.into(),
                 userns_fallback: spec.userns_fallback.clone(),
+                image_volumes: volumes::image_volumes(&container),
                 container_id: container.id,
             })
         })

@@ -12,4 +12,5 @@ pub mod problems;
 pub mod removal;
 pub mod reported;
 mod rpc;
+pub mod unprotected;
 pub mod users;

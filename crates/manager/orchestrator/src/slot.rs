@@ -20,6 +20,7 @@ use swarm_api::{
     Mount, Network, Node, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,
     UpdateConfig, UpdateOrder,
 };
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::pass::Pass;
 use bound_copy::awaits_commit;
@@ -125,6 +126,8 @@ pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
         Some("singleton tasks cannot overlap")
     } else if spec.has_static_address() {
         Some("tasks cannot share a static address")
+    } else if claim::first_slot_claims(service).iter().any(Claim::forbids_overlap) {
+        Some("tasks cannot write to a managed volume at the same time")
     } else {
         None
     }

@@ -49,6 +49,8 @@ pub(crate) fn reconcile_volumes(
     mut ids: BTreeSet<IdBuf<Volume>>,
     services: &mut BTreeSet<IdBuf<Service>>,
 ) -> WakeupTimes<Volume> {
+    services.extend(adopt::unbound_services(pass, &ids));
+
     let deadlines = operation::advance_all(pass);
     ids.extend(deadlines.keys().cloned());
 

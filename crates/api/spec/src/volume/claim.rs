@@ -20,9 +20,18 @@ pub struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// Returns whether the claim makes its task stateful, and therefore its volume managed.
+    /// Returns whether the claim makes its volume managed: the task is its service's only writer,
+    /// or the volume is backed up. Once a volume is managed, all claims are bound to it.
     pub fn is_stateful(&self) -> bool {
-        self.is_exclusive && !self.mount.read_only
+        let has_backups = self.mount.volume_labels.contains_key(policy::TARGET_LABEL);
+        (self.is_exclusive || has_backups) && !self.mount.read_only
+    }
+
+    /// Returns whether the old and the new task of a slot must not use the volume at the same time.
+    /// The sharing label overrides this: `all` allows it, and the scheduler enforces `onewriter`.
+    pub fn forbids_overlap(&self) -> bool {
+        let has_sharing_mode = self.mount.volume_labels.contains_key(swarm_api::mount::SHARING_LABEL);
+        self.is_exclusive && !self.mount.read_only && !has_sharing_mode
     }
 }
 
@@ -49,6 +58,11 @@ pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim
         claims.push(Claim { name, mount, is_exclusive });
     }
     claims
+}
+
+/// Returns the claims of the service's first slot, which are representative of all slots.
+pub fn first_slot_claims(service: &Service) -> Vec<Claim<'_>> {
+    service.task_spec().map(|spec| claims(service, spec, 1)).unwrap_or_default()
 }
 
 /// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an
@@ -190,6 +204,7 @@ mod tests {
             (replicated(0), "src={{.Service.Name}}-data", Some("db-data")),
             (replicated(3), "src=data-{{.Task.Slot}}", Some("data-2")),
             (replicated(3), "src=data,volume-label=swarm.sharing=onewriter", Some("data")),
+            (replicated(3), "src=data,volume-label=swarm.backup.target=s3", Some("data")),
             (replicated(3), "src=data", None),
             (replicated(1), "src=data,ro", None),
             (replicated(1), "src=data-{{.Node.ID}}", None),

@@ -7,11 +7,12 @@ use clap::Args;
 use swarm_api::constraint::LABEL_PREFIXES;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
-use super::{drain, update_spec};
+use super::{drain, resolve_self, update_spec};
 use crate::client::Client;
 use crate::commands::cluster::{Availability, Role};
 use crate::input::labels;
 use crate::output;
+use crate::view::unprotected_data;
 
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
@@ -55,6 +56,11 @@ impl UpdateFlags {
         }
         if self.wait && self.availability != Some(Availability::Drain) {
             bail!("--wait requires --availability drain");
+        }
+
+        if self.availability == Some(Availability::Drain) {
+            let node = resolve_self(client, &self.node).await?;
+            unprotected_data::warn_for_drain(client, node).await?;
         }
 
         update_spec(client, &self.node, |spec| self.apply_to(spec)).await?;

@@ -16,7 +16,7 @@ use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
 use crate::input::labels;
 use crate::view::dry_run::{self, Change};
-use crate::view::progress;
+use crate::view::{progress, unprotected_data};
 use crate::{output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
@@ -254,7 +254,9 @@ impl CreateFlags {
             return Ok(());
         }
         let options = self.shared.wait_options();
-        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await
+        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await?;
+        unprotected_data::warn_for_deployment(client, vec![service.id]).await;
+        Ok(())
     }
 }
 

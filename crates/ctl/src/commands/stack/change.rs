@@ -11,7 +11,7 @@ use super::diff::format_changes;
 use crate::client::Client;
 use crate::commands::service::print_warnings;
 use crate::output;
-use crate::view::dry_run;
+use crate::view::{dry_run, unprotected_data};
 use crate::view::progress::{self, TimeoutFlag};
 
 // Options shared by `stack deploy` and `stack rollback`.
@@ -43,7 +43,12 @@ impl ChangeFlags {
         }
 
         let targets = result.services.iter().map(wait_target).collect();
-        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await?;
+
+        let changed = result.services.iter().filter(|service| service.action.is_some());
+        let service_ids = changed.map(|service| service.id.clone()).collect();
+        unprotected_data::warn_for_deployment(client, service_ids).await;
+        Ok(())
     }
 }
 

@@ -6,6 +6,8 @@ use swarm_orchestrator::volume::owner_hostname;
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 
+use crate::volume::unprotected;
+
 /// Returns the note for the slot in which `new` replaces `old`. Empty if the task finds its data in
 /// place.
 pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> String {
@@ -46,6 +48,16 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
             notes.push(format!("copies existing data into volume {name} on {}", volume.hostname));
         } else if !node_has_volume(before, service, old, new, name) {
             notes.push(format!("starts with a new, empty volume {name}"));
+        }
+    }
+
+    if let Some(old) = old.filter(|old| old.node_id().is_some()) {
+        let mut data = unprotected::image_volumes(old, spec);
+        if old.node_id != new.node_id {
+            data.extend(unprotected::host_paths(spec));
+        }
+        if !data.is_empty() {
+            notes.push(format!("leaves behind the data of {}", data.join(", ")));
         }
     }
     notes.join("; ")

@@ -114,7 +114,7 @@ async fn warns_about_changes_that_separate_tasks_from_their_data() {
     let old = service::create(&context, request).await.unwrap().service.unwrap();
     for (replicas, mount, node, expected) in [
         (1, scheduled, "a", None),
-        (2, scheduled, "a", Some("no longer follow")),
+        (2, scheduled, "a", None),
         (1, "src=data", "a", Some("removes the backup schedule")),
         (1, "src=plain", "a", None),
         (1, "src=plain", "b", Some("volume move plain")),
@@ -125,6 +125,28 @@ async fn warns_about_changes_that_separate_tasks_from_their_data() {
         let new = Service { spec: Some(spec), ..old.clone() };
         let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
+        assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn names_data_that_is_shared_or_not_protected() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    for (replicas, mount, expected) in [
+        (2, "src=data,ro", Some("all tasks run on the node")),
+        (1, "src=data,volume-label=swarm.on-node-loss=recreate", Some("do not follow")),
+        (2, "src=other", Some("each node has a separate volume other")),
+        (2, "src=other,volume-label=swarm.on-node-loss=recreate", None),
+        (1, "type=bind,src=/srv/db", Some("bind mount /srv/db")),
+        (1, "type=bind,src=/srv/db,ro", None),
+        (1, "type=bind,src=/var/run/docker.sock", None),
+        (1, "src=dir,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv", Some("directory of volume dir")),
+    ] {
+        let spec = Some(with_mounts("db", replicas, &[mount]));
+        let new = Service { spec, ..Service::default() };
+        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{mount}: {warnings:?}");
         assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
     }
 }

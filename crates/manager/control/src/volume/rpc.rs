@@ -7,6 +7,8 @@ crate::control_service! {
     impl volumes_server::Volumes for Control;
 
     list_volumes(ListVolumesRequest) -> ListVolumesResponse = volume::list::list;
+    list_unprotected_data(ListUnprotectedDataRequest) -> ListUnprotectedDataResponse =
+        volume::unprotected::list;
     move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start,
         audit |request, view| describe_volume(view, &request.volume);
     cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =

@@ -1,8 +1,7 @@
 //! The services and tasks that use named volumes.
 //!
 //! A *claim* is a slot's use of a named volume, with the template in the name expanded. If the
-//! claim is exclusive, the slot's tasks are *bound* to the volume: they run on the node that has
-//! it.
+//! volume is managed, the slot's tasks are *bound* to it: they run on the node that has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +98,9 @@ fn numbers_in(name: &str) -> Vec<u64> {
 /// if they are bound.
 pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
     let mut claims = slot_claims(view, service, name).into_iter().flatten();
-    let is_bound = claims.any(|claim| claim.name == name && claim.is_exclusive);
+    let is_managed = view.by_name::<Volume>(name).is_some();
+    let is_bound = claims
+        .any(|claim| claim.name == name && (is_managed || claim.is_exclusive || claim.is_stateful()));
     if is_bound {
         return None;
     }

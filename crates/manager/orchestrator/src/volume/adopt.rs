@@ -1,10 +1,12 @@
-//! Tasks that become stateful after they were assigned, for example when their service is scaled
-//! down.
+//! Tasks that were assigned before their volume became managed, for example because their service
+//! was scaled down, or because a stateful service began to mount the same volume.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
-use swarm_api::id::Id;
-use swarm_api::{Node, Service, Task, VolumeCondition};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::object::Stored;
+use swarm_api::{Node, Service, Task, Volume, VolumeCondition};
 use swarm_spec::volume::claim::{self, Claim};
 
 use super::binding::{bind, ensure_volume, managed_claims};
@@ -14,9 +16,31 @@ use crate::pass::Pass;
 use crate::slot::bound_copy::{is_live, next_node};
 use crate::slot::was_prepared;
 
-/// Binds the service's assigned tasks that have become stateful, for example by scaling down. A
-/// task is restarted only if the volume's current copy is on another node, or if the volume was
-/// abandoned.
+/// Returns the services that mount one of the volumes, but have never been bound to it.
+pub(super) fn unbound_services(
+    pass: &Pass<'_>,
+    volume_ids: &BTreeSet<IdBuf<Volume>>,
+) -> Vec<IdBuf<Service>> {
+    if volume_ids.is_empty() {
+        return Vec::new();
+    }
+
+    let mut ids = Vec::new();
+    for service in pass.all_services() {
+        for claim in claim::first_slot_claims(service) {
+            if let Some(volume) = pass.volume_by_name(&claim.name)
+                && volume_ids.contains(volume.id())
+                && !volume.bound_services.iter().any(|name| name == service.name())
+            {
+                ids.push(service.id().to_owned());
+            }
+        }
+    }
+    ids
+}
+
+/// Binds the service's assigned tasks to their managed volumes. A task is replaced only if the
+/// volume's current copy is on another node, or if the volume was abandoned.
 pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let Some(service) = pass.service(service_id) else { return };
     if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
@@ -37,7 +61,7 @@ pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>
     }
 }
 
-/// Returns the task's stateful claims that it is not bound to.
+/// Returns the task's claims of managed volumes that it is not bound to.
 fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec<Claim<'t>> {
     let Some(spec) = task.spec.as_deref() else { return Vec::new() };
     if pass.node_of(task).is_none() {
@@ -45,7 +69,7 @@ fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec
     }
 
     let mut claims = managed_claims(pass, service, spec, task.slot);
-    claims.retain(|c| c.is_stateful() && task.volumes.iter().all(|binding| binding.name != c.name));
+    claims.retain(|claim| task.volumes.iter().all(|binding| binding.name != claim.name));
     claims
 }
 
@@ -73,7 +97,12 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
     } else {
         let host = next_node(&volume).map_or("", |node_id| hostname(pass, node_id));
         let reason = format!("volume {} is on node {host}", claim.name);
-        replace::restart(pass, task, &reason);
+        if claim.is_exclusive {
+            replace::restart(pass, task, &reason);
+        } else if task.eviction_reason.is_empty() {
+            // Replicas leave their separate copies one at a time, as in a drain.
+            pass.edit_task(task.id(), |task| reason.clone_into(&mut task.eviction_reason));
+        }
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn managed_claims<'s>(
 ) -> Vec<Claim<'s>> {
     let mut claims = claim::claims(service, spec, slot);
     claims.retain(|claim| match pass.volume_by_name(&claim.name) {
-        Some(volume) => claim.is_exclusive && !uses_separate_copy(pass, service, spec, volume),
+        Some(volume) => !uses_separate_copy(pass, service, spec, volume),
         None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
     });
 
