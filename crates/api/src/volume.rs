@@ -64,10 +64,20 @@ impl Volume {
     pub fn retire_current_copy(&mut self, now: UnixTime) {
         let node_id = std::mem::take(&mut self.node_id);
         self.hostname.clear();
+        self.promoted_from = None;
         if !node_id.is_empty() {
-            let expires_at = Some((now + RETENTION_PERIOD).into());
-            let generation = self.generation;
-            self.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
+            let copy = RetainedCopy::new(node_id, self.generation, now);
+            self.retained.push(RetainedCopy { size_bytes: self.size_bytes, ..copy });
+        }
+    }
+
+    /// Retires the current copy and all that conflict with it, because a user has chosen other
+    /// data.
+    pub fn retire_all_copies(&mut self, now: UnixTime) {
+        self.retire_current_copy(now);
+        self.recovered_generation = 0;
+        for conflict in std::mem::take(&mut self.conflicts) {
+            self.retained.push(RetainedCopy::new(conflict.node_id, conflict.generation, now));
         }
     }
 
@@ -77,6 +87,14 @@ impl Volume {
         let retained = self.retained.iter().map(|copy| &copy.node_id);
         let all = [&self.node_id].into_iter().chain(operation).chain(retained);
         all.filter_map(|id| Id::non_empty(id))
+    }
+}
+
+impl RetainedCopy {
+    /// Returns a copy of unknown size that is retained from `now` on.
+    pub fn new(node_id: String, generation: u64, now: UnixTime) -> Self {
+        let expires_at = Some((now + RETENTION_PERIOD).into());
+        Self { node_id, generation, expires_at, expired: false, size_bytes: 0 }
     }
 }
 

@@ -66,16 +66,19 @@ impl ClusterReferences {
     }
 
     /// Removes a managed volume from the cluster. Fails with 409 if a service refers to it or an
-    /// operation is in progress.
-    pub(crate) async fn release_volume(&self, volume_id: &str) -> Result<()> {
+    /// operation is in progress. Returns whether the managers retain this node's copy.
+    pub(crate) async fn release_volume(&self, volume_id: &str) -> Result<bool> {
         let release = |mut client: NodeVolumesClient<Channel>| {
             let request = ReleaseVolumeRequest { volume_id: volume_id.to_owned() };
             async move { client.release_volume(request).await }
         };
-        let Err(status) = self.call(release).await else { return Ok(()) };
+        let status = match self.call(release).await {
+            Ok(response) => return Ok(response.is_retained),
+            Err(status) => status,
+        };
 
         match status.code() {
-            Code::NotFound => Ok(()),
+            Code::NotFound => Ok(false),
             Code::FailedPrecondition | Code::PermissionDenied => {
                 Err(Error::new(StatusCode::CONFLICT, status.message()))
             }

@@ -126,6 +126,7 @@ async fn make_consistent(
     }
 
     operation.check_no_standalone_users()?;
+    operation.prepare_fence().await?;
     operation.report_stage(VolumeStage::AwaitingStop);
     operation.fence_when_stopped().await?;
     Ok((BackupConsistency::Stop, None))

@@ -68,6 +68,7 @@ impl Entry {
             driver: self.volume.driver.clone(),
             external: self.volume.is_external(),
             size_bytes: self.size.unwrap_or_default(),
+            created_at: self.volume.created_at.try_into().ok().map(swarm_api::time::from_nanos),
             generation: copy.as_ref().map_or(0, |copy| copy.generation),
             volume_id: copy.map(|copy| copy.volume_id).unwrap_or_default(),
         }

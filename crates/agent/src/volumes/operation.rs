@@ -223,7 +223,10 @@ impl Operation {
     /// Fails if a running container or a plugin would prevent the new copy from replacing the local
     /// volume of this name.
     pub async fn check_replaceable(&self) -> Result<(), JobError> {
-        let local = self.context.engine.volumes().get(self.name()).await.ok();
+        let local = match self.context.engine.volumes().get(self.name()).await {
+            Err(EngineError::VolumeNotFound(_)) => None,
+            result => Some(result.map_err(failure)?),
+        };
         if let Some(volume) = local.as_ref().filter(|volume| volume.is_plugin()) {
             return Err(failure(format!(
                 "plugin {} already has a volume named {}",
@@ -267,6 +270,12 @@ impl Operation {
         let volume = self.name();
         let container = &user.name;
         failure(format!("volume {volume} is in use by container {container}: stop it first"))
+    }
+
+    /// Fails if the current copy could not be fenced later. Must precede the stop of the tasks.
+    pub async fn prepare_fence(&self) -> Result<(), JobError> {
+        let store = self.context.engine.volumes();
+        store.prepare_fence(self.name(), &self.spec.id).await.map_err(failure)
     }
 
     /// Waits until the managers have stopped the volume's tasks, and fences the current copy.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Node, Volume, VolumeCondition};
+use swarm_api::{CopyRef, Node, Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
 use swarm_rpc::CopyState;
 
@@ -48,6 +48,19 @@ pub enum Action {
         id: CopyId,
         labels: BTreeMap<String, String>,
     },
+    /// Like `Adopt`, but fails instead of creating an empty volume.
+    AdoptExisting {
+        name: String,
+        id: CopyId,
+        previous: Option<CopyId>,
+    },
+    /// Turns the retired or sealed copy `source` into the sealed copy `id`.
+    Restage {
+        name: String,
+        source: CopyId,
+        id: CopyId,
+        labels: BTreeMap<String, String>,
+    },
     LiftFence {
         name: String,
         operation_id: String,
@@ -64,6 +77,8 @@ impl Action {
             Self::Retire { name, .. }
             | Self::Promote { name, .. }
             | Self::Adopt { name, .. }
+            | Self::AdoptExisting { name, .. }
+            | Self::Restage { name, .. }
             | Self::Create { name, .. }
             | Self::LiftFence { name, .. } => Some(name),
             Self::Delete(_) => None,
@@ -88,12 +103,6 @@ pub fn current_copy(volume: &Volume) -> CopyId {
 /// Returns the ID of the volume with which a copy on the disk is stamped.
 fn volume_id_of(copy: &CopyId) -> &Id<Volume> {
     Id::new(&copy.volume_id)
-}
-
-/// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the
-/// volume is removed.
-fn local_name(volume: &Volume) -> &str {
-    volume.annotations.as_ref().map_or("", |annotations| &annotations.name)
 }
 
 /// Plans the changes on node `node_id`. `volumes` must be all of its assigned volumes, by ID.
@@ -148,7 +157,7 @@ impl Planner<'_> {
 
     /// Activates or creates the volume's current copy, or records that it is present or missing.
     fn plan_current_copy(&mut self, volume: &Volume) {
-        let name = local_name(volume).to_owned();
+        let name = volume.copy_name().to_owned();
         let id = current_copy(volume);
         let stamp = self.copies.active.get(&name).map(|copy| &copy.id);
         if stamp == Some(&id) {
@@ -168,9 +177,12 @@ impl Planner<'_> {
         }
 
         let is_sealed = self.copies.staged.get(&id).is_some_and(|&is_sealed| is_sealed);
+        let can_create = is_name_free && volume.condition() == VolumeCondition::New;
         if is_name_free && is_sealed {
             self.plan.actions.push(Action::Promote { name, id });
-        } else if is_name_free && volume.condition() == VolumeCondition::New {
+        } else if can_create && let Some(source) = &volume.promoted_from {
+            self.plan_promotion(volume, source, unknown_stamp);
+        } else if can_create {
             let labels = volume.labels().cloned().unwrap_or_default();
             self.plan.actions.push(if id.generation == FIRST_GENERATION {
                 Action::Adopt { name, id, previous: unknown_stamp, labels }
@@ -178,6 +190,26 @@ impl Planner<'_> {
                 Action::Create { name, id, labels }
             });
         } else {
+            self.plan.states.insert(id, CopyState::Missing);
+        }
+    }
+
+    /// Makes the data of `source` the volume's current copy. Never creates an empty one.
+    fn plan_promotion(&mut self, volume: &Volume, source: &CopyRef, previous: Option<CopyId>) {
+        let name = volume.copy_name().to_owned();
+        let id = current_copy(volume);
+        if source.volume_id.is_empty() {
+            self.plan.actions.push(Action::AdoptExisting { name, id, previous });
+            return;
+        }
+
+        let source = CopyId { volume_id: source.volume_id.clone(), generation: source.generation };
+        let is_active = self.copies.active.get(&name).is_some_and(|active| active.id == source);
+        if self.copies.retired.contains(&source) || self.copies.staged.get(&source) == Some(&true) {
+            let labels = volume.labels().cloned().unwrap_or_default();
+            self.plan.actions.push(Action::Restage { name, source, id, labels });
+        } else if !is_active {
+            // An active source is being retired, and the next pass continues with it.
             self.plan.states.insert(id, CopyState::Missing);
         }
     }
@@ -194,7 +226,7 @@ impl Planner<'_> {
 
         for volume in self.volumes.values() {
             for copy in
-                volume.retained.iter().filter(|copy| copy.node_id() == self.node_id && copy.expired)
+                volume.retained.iter().filter(|copy| copy.node_id() == self.node_id)
             {
                 let id = CopyId { volume_id: volume.id.clone(), generation: copy.generation };
                 if self.is_current(volume, &id) {
@@ -204,10 +236,11 @@ impl Planner<'_> {
                 // An expired copy that is still active is retired first, and deleted in a later
                 // pass.
                 let is_active =
-                    copies.active.get(local_name(volume)).is_some_and(|active| active.id == id);
-                if copies.retired.contains(&id) || copies.staged.contains_key(&id) {
+                    copies.active.get(volume.copy_name()).is_some_and(|active| active.id == id);
+                let is_inactive = copies.retired.contains(&id) || copies.staged.contains_key(&id);
+                if is_inactive && copy.expired {
                     self.plan.actions.push(Action::Delete(id));
-                } else if !is_active {
+                } else if !is_inactive && !is_active {
                     self.plan.states.insert(id, CopyState::Deleted);
                 }
             }
@@ -216,7 +249,7 @@ impl Planner<'_> {
 
     /// Returns the assigned volume to which the active copy `id` under `name` belongs.
     fn volume_of(&self, name: &str, id: &CopyId) -> Option<&Volume> {
-        self.volumes.get(volume_id_of(id)).copied().filter(|volume| local_name(volume) == name)
+        self.volumes.get(volume_id_of(id)).copied().filter(|volume| volume.copy_name() == name)
     }
 
     fn is_current(&self, volume: &Volume, id: &CopyId) -> bool {

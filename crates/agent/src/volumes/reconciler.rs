@@ -222,6 +222,15 @@ async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
             store.adopt(name, id, previous.clone(), labels.clone()).await?;
             (id, "registered")
         }
+        Action::AdoptExisting { name, id, previous } => {
+            let labels = store.get(name).await?.labels;
+            store.adopt(name, id, previous.clone(), labels).await?;
+            (id, "registered")
+        }
+        Action::Restage { name, source, id, labels } => {
+            store.restage(name, source, id, labels.clone()).await?;
+            (id, "renamed")
+        }
         Action::Create { name, id, labels } => {
             create_empty_copy(context, name, id, labels.clone()).await?;
             (id, "created")

@@ -26,6 +26,7 @@ pub async fn send(
 ) -> Result<Chunks, Status> {
     operation.check_no_standalone_users().map_err(to_status)?;
     let source = operation.current_data_dir().await.map_err(to_status)?;
+    operation.prepare_fence().await.map_err(to_status)?;
     let job = Job::Send { source, bandwidth_limit: operation.spec.bandwidth_limit };
 
     let started = Worker::start_transfer(&operation.context.program, &job).await;

@@ -6,12 +6,14 @@ mod accept;
 mod backup;
 mod backups;
 mod cancel;
+mod copies;
 mod create;
 mod inspect;
 mod lookup;
 mod ls;
 mod move_to;
 mod operation;
+mod promote;
 mod prune;
 mod restore;
 mod rm;
@@ -53,6 +55,8 @@ pub enum VolumeCommand {
     Backups(backups::BackupsFlags),
     /// Cancel the move, backup, restore or verification of a volume
     Cancel(cancel::CancelFlags),
+    /// List the current, conflicting and retained copies of managed volumes
+    Copies(copies::CopiesFlags),
     /// Create a volume
     Create(create::CreateFlags),
     /// Show details of volumes
@@ -62,11 +66,13 @@ pub enum VolumeCommand {
     Ls(ls::LsFlags),
     /// Move a volume and its tasks to another node
     Move(move_to::MoveFlags),
+    /// Make an existing copy of a volume the current one
+    Promote(promote::PromoteFlags),
     /// Remove unused local volumes
     Prune(prune::PruneFlags),
     /// Restore a volume from a backup
     Restore(restore::RestoreFlags),
-    /// Remove volumes and their data
+    /// Remove volumes. The data of a managed volume is retained for a day
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
     /// Check that the latest backup of a volume can be restored
@@ -82,10 +88,12 @@ impl VolumeCommand {
             Self::Backup(flags) => flags.run(client).await,
             Self::Backups(flags) => flags.run(client).await,
             Self::Cancel(flags) => flags.run(client).await,
+            Self::Copies(flags) => flags.run(client).await,
             Self::Create(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Move(flags) => flags.run(client).await,
+            Self::Promote(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,
             Self::Restore(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,

@@ -1,5 +1,7 @@
 //! `/volumes`: volumes on this node.
 
+use std::time::Duration;
+
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -27,6 +29,8 @@ use crate::version::Version;
 
 /// First API version in which pruning keeps named volumes by default.
 const PRUNE_ANONYMOUS_ONLY: Version = Version::new(1, 42);
+/// Time to wait for the agent to retire the copy of a removed volume.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Lists the volumes of the local driver.
 pub async fn list_local_volumes(api: &Api) -> Result<Vec<Volume>> {
@@ -142,18 +146,19 @@ pub async fn remove(
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
 
-    let was_released = release_if_managed(&api, &name).await?;
-    match store.remove_any(&name, force).await {
-        // The agent also removes a released volume.
-        Err(EngineError::VolumeNotFound(_)) if force || was_released => {}
-        result => result?,
+    if !retire_if_managed(&api, &name).await? {
+        match store.remove_any(&name, force).await {
+            Err(EngineError::VolumeNotFound(_)) if force => {}
+            result => result?,
+        }
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes a managed volume from the cluster, so that its data can be deleted. Returns `false` for
-/// other volumes. Fails with 409 if a container or a service uses the volume.
-async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
+/// Removes a managed volume from the cluster, which retains its data for a day. Returns `false` for
+/// other volumes, which the caller must delete. Fails with 409 if a container or a service uses the
+/// volume.
+async fn retire_if_managed(api: &Api, name: &str) -> Result<bool> {
     let store = api.engine().volumes();
     let copy = match store.get(name).await {
         Err(EngineError::VolumeNotFound(_)) => None,
@@ -164,7 +169,19 @@ async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
     if let Some(container) = store.containers_using(name).into_iter().next() {
         return Err(EngineError::VolumeInUse { volume: name.to_owned(), container }.into());
     }
-    api.system_info().references.release_volume(&copy.volume_id).await?;
+    let mut changes = store.subscribe_changes();
+    if !api.system_info().references.release_volume(&copy.volume_id).await? {
+        return Ok(false);
+    }
+
+    // The client expects the name to be free when the request returns. The volume is removed even
+    // if the agent takes longer.
+    let retired = async {
+        while store.get_copy(name, &copy).await.is_ok() && changes.changed().await.is_ok() {}
+    };
+    if tokio::time::timeout(RETIRE_TIMEOUT, retired).await.is_err() {
+        tracing::warn!(volume = name, "removed volume has not been retired yet");
+    }
     Ok(true)
 }
 
@@ -186,18 +203,19 @@ pub async fn prune(
         // Count the size as 0 if it cannot be measured.
         let size = store.size(&name).await.unwrap_or_default();
 
-        let was_released = match release_if_managed(&api, &name).await {
+        let is_retained = match retire_if_managed(&api, &name).await {
             Err(error) if error.status == StatusCode::CONFLICT => continue,
             result => result?,
         };
-        match store.remove(&name).await {
-            Err(EngineError::VolumeNotFound(_)) if was_released => {}
-            Err(EngineError::VolumeInUse { .. } | EngineError::VolumeNotFound(_)) => continue,
-            result => result?,
+        if !is_retained {
+            match store.remove(&name).await {
+                Err(EngineError::VolumeInUse { .. } | EngineError::VolumeNotFound(_)) => continue,
+                result => result?,
+            }
+            pruned.space_reclaimed = pruned.space_reclaimed.saturating_add(size);
         }
 
         pruned.volumes_deleted.push(name);
-        pruned.space_reclaimed = pruned.space_reclaimed.saturating_add(size);
         // Update the event after each volume, because the next removal may fail.
         audit.set_objects("volume", &pruned.volumes_deleted);
     }

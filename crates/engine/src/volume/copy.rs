@@ -26,6 +26,8 @@ const STAGED: &str = "staged";
 const RETIRED: &str = "retired";
 /// File that marks a staged copy as complete. Contains the ID of the operation that wrote the copy.
 const SEAL_FILE: &str = "sealed";
+/// Content of [`SEAL_FILE`] for a copy that no operation wrote.
+const RESTAGE_OPERATION_ID: &str = "promotion";
 /// File that marks an active copy as fenced. Contains the ID of the operation that holds the fence.
 pub(super) const FENCE_FILE: &str = "fence";
 
@@ -189,6 +191,30 @@ impl VolumeStore {
         .await
     }
 
+    /// Turns the retired or sealed copy `source` into the sealed copy `id` of the volume `name`.
+    pub async fn restage(
+        &self,
+        name: &str,
+        source: &CopyId,
+        id: &CopyId,
+        labels: BTreeMap<String, String>,
+    ) -> Result<(), EngineError> {
+        let retired = self.copy_dir(source, RETIRED)?;
+        let sealed = self.copy_dir(source, STAGED)?;
+        let staged = self.copy_dir(id, STAGED)?;
+        let volume = Volume { labels, copy: Some(id.clone()), ..record::new(&staged, name) };
+
+        // The name of its directory identifies an inactive copy, so only the rename takes effect.
+        self.modify(move |_| {
+            let dir = if retired.is_dir() { retired } else { sealed };
+            record::write(&dir, &volume)
+                .and_then(|()| write_marker(&dir.join(SEAL_FILE), RESTAGE_OPERATION_ID))
+                .and_then(|()| rename(&dir, &staged))
+                .map_err(EngineError::io(format!("reuse copy of volume {}", volume.name)))
+        })
+        .await
+    }
+
     /// Deletes a copy if it is staged or retired. An active copy is not affected.
     pub async fn delete_copy(&self, id: &CopyId) -> Result<(), EngineError> {
         let dirs = [self.copy_dir(id, STAGED)?, self.copy_dir(id, RETIRED)?];
@@ -347,7 +373,7 @@ pub(super) fn write_marker(path: &Path, operation_id: &str) -> io::Result<()> {
     swarm_disk::write_atomic(path, 0o600, operation_id.as_bytes()).map(drop)
 }
 
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     swarm_disk::with_reserved_space(from, || swarm_disk::rename(from, to))
 }
 

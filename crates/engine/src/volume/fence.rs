@@ -5,9 +5,12 @@ use std::fs;
 
 use tokio::task::spawn_blocking;
 
-use super::copy::{FENCE_FILE, read_marker, write_marker};
+use super::copy::{FENCE_FILE, read_marker, rename, write_marker};
 use super::{CopyId, VolumeStore, check_name};
 use crate::EngineError;
+
+/// File that becomes the fence. It has no effect under this name.
+const PREPARED_FENCE_FILE: &str = "fence.prepared";
 
 impl VolumeStore {
     /// Checks that a container can mount the volume: it is not fenced and, if `required` is set, it
@@ -49,6 +52,17 @@ impl VolumeStore {
         holder.map_err(EngineError::io(format!("read volume {name}")))
     }
 
+    /// Writes the fence of an operation in advance. On a filesystem without space or inodes, the
+    /// operation then fails before it stops any task, instead of afterwards.
+    pub async fn prepare_fence(&self, name: &str, operation_id: &str) -> Result<(), EngineError> {
+        check_name(name)?;
+        let path = self.root.join(name).join(PREPARED_FENCE_FILE);
+        let operation_id = operation_id.to_owned();
+
+        let written = spawn_blocking(move || write_marker(&path, &operation_id)).await?;
+        written.map_err(EngineError::io(format!("prepare to fence volume {name}")))
+    }
+
     /// Fences the copy `id`. Fails if another operation holds the fence. The caller must hold the
     /// volume's lock.
     pub(crate) fn fence(
@@ -62,8 +76,13 @@ impl VolumeStore {
             return Err(EngineError::VolumeFenced(name.to_owned()));
         }
 
-        write_marker(&self.root.join(name).join(FENCE_FILE), operation_id)
-            .map_err(EngineError::io(format!("fence volume {name}")))
+        let fence = self.root.join(name).join(FENCE_FILE);
+        let prepared = self.root.join(name).join(PREPARED_FENCE_FILE);
+        let result = match read_marker(&prepared) {
+            Ok(Some(holder)) if holder == operation_id => rename(&prepared, &fence),
+            _ => write_marker(&fence, operation_id),
+        };
+        result.map_err(EngineError::io(format!("fence volume {name}")))
     }
 
     /// Lifts the fence if this operation holds it. The removal is not synced, because a fence that

@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status};
 pub use report::{Outcome, apply_report};
 
 use crate::filter::check_count;
-use crate::volume::removal;
+use crate::volume::removal::{self, Copies};
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
@@ -114,7 +114,9 @@ impl NodeVolumesService {
         let now = self.clock.now();
         let release = |tx: &mut Transaction| match tx.view().get::<Volume>(volume_id).cloned() {
             None => Ok(()),
-            Some(volume) if volume.node_id() == Some(node_id) => removal::remove(tx, volume, now),
+            Some(volume) if volume.node_id() == Some(node_id) => {
+                removal::remove(tx, volume, Copies::Retain, now)
+            }
             Some(volume) => Err(ApiError::Denied(format!(
                 "node {node_id} does not have the current copy of volume {}",
                 volume.name()
@@ -141,8 +143,15 @@ impl node_volumes_server::NodeVolumes for NodeVolumesService {
         &self,
         request: Request<ReleaseVolumeRequest>,
     ) -> Result<Response<ReleaseVolumeResponse>, Status> {
-        self.release(&calling_node(&request)?, Id::new(&request.get_ref().volume_id)).await?;
-        Ok(Response::new(ReleaseVolumeResponse {}))
+        let node_id = calling_node(&request)?;
+        let volume_id = Id::new(&request.get_ref().volume_id);
+        self.release(&node_id, volume_id).await?;
+
+        let view = self.store.view();
+        let is_retained = view
+            .get_including_deleted::<Volume>(volume_id)
+            .is_some_and(|volume| volume.retained.iter().any(|copy| copy.node_id() == &*node_id));
+        Ok(Response::new(ReleaseVolumeResponse { is_retained }))
     }
 
     async fn find_references(

@@ -3,6 +3,7 @@
 
 pub mod abandon;
 pub mod accept;
+pub mod copies;
 pub mod health;
 pub mod list;
 pub mod lookup;

@@ -6,6 +6,7 @@
 //! - The *current* copy is the one that tasks use. Its node is the volume's *owner*.
 //! - A move or restore creates a *staged* copy, and ends by *committing* it as the current one.
 //! - A *retained* copy is an outdated one, which is kept until it expires.
+//! - A *conflicting* copy may be newer than the current one. Tasks wait until a user *promotes* one.
 //! - A *claim* is a named mount of a task, with the volume name that it resolves to.
 //! - A task is *bound* to one generation of each managed volume that it claims.
 //! - A node's *inventory* is the list of volumes that it reports.
@@ -104,39 +105,39 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
              'swarmctl volume accept {name}' to continue with that data, or 'swarmctl volume \
              restore {name}'"
         )),
-        Some(_) if volume.condition() == VolumeCondition::Missing => {
-            Some(format!("volume {name} is missing from node {host}: {options}"))
+        Some(_) if !volume.conflicts.is_empty() => Some(conflict_message(view, volume)),
+        Some(node) if volume.condition() == VolumeCondition::Missing => {
+            let has_data = node.volumes.iter().any(|local| local.name == name && !local.external);
+            Some(if has_data {
+                format!(
+                    "node {host} has a volume {name}, but it is not marked as the current copy: \
+                     check its data, and {}",
+                    promotion_advice(name)
+                )
+            } else {
+                format!("volume {name} is missing from node {host}: {options}")
+            })
         }
-        Some(node) if node.is_down() => {
-            let remedy = match find_other_copy(view, volume) {
-                Some(other) => format!(
-                    "node {} reports a copy that is at least as recent; to use it, run \
-                     'swarmctl node rm --force {}'",
-                    other.hostname(),
-                    node.id
-                ),
-                None => format!("wait for the node, or {options}"),
-            };
-            Some(format!("volume {name} is on node {host}, which is down: {remedy}"))
-        }
+        Some(node) if node.is_down() => Some(format!(
+            "volume {name} is on node {host}, which is down: wait for the node, or {options}"
+        )),
         Some(_) => None,
     }
 }
 
-/// Returns another node that reports the current copy or a later one, such as the owner after it
-/// rejoined with a new ID. Reports are not trusted, so the copy is used only after the owner has
-/// been removed.
-fn find_other_copy<'v>(view: &'v View, volume: &Volume) -> Option<&'v Node> {
-    view.all::<Node>().find(|node| node.id != volume.node_id && reports_recent_copy(node, volume))
+fn conflict_message(view: &View, volume: &Volume) -> String {
+    let other = volume.conflicts.first().and_then(|copy| view.get::<Node>(Id::new(&copy.node_id)));
+    format!(
+        "volume {} is on node {}, but node {} reports a copy that may be newer: {}",
+        volume.name(),
+        owner_hostname(view, volume),
+        other.map_or("unknown", Node::hostname),
+        promotion_advice(volume.name())
+    )
 }
 
-fn reports_recent_copy(node: &Node, volume: &Volume) -> bool {
-    // Inventories are sorted by name.
-    let position = node.volumes.binary_search_by(|local| local.name.as_str().cmp(volume.name()));
-    let Ok(index) = position else { return false };
-
-    let local = &node.volumes[index];
-    local.volume_id == volume.id && local.generation >= volume.generation
+fn promotion_advice(name: &str) -> String {
+    format!("choose from 'swarmctl volume copies {name}' with 'swarmctl volume promote {name} COPY'")
 }
 
 /// Returns the hostname of the node with the current copy, even if the node was removed.

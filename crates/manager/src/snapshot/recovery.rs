@@ -244,6 +244,9 @@ fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), Ap
     for mut volume in volumes {
         let last = volume.last_generation.max(volume.generation);
         volume.last_generation = last.saturating_add(MIN_SKIPPED_GENERATIONS).max(micros);
+        if volume.recovered_generation == 0 {
+            volume.recovered_generation = volume.generation;
+        }
         tx.update(volume)?;
     }
     Ok(())

@@ -25,7 +25,7 @@ fn present(node: &str, generation: u64) -> Volume {
 }
 
 fn retaining(volume: Volume, generation: u64, expired: bool) -> Volume {
-    let copy = RetainedCopy { node_id: "me".into(), generation, expired, expires_at: None };
+    let copy = RetainedCopy { node_id: "me".into(), generation, expired, ..RetainedCopy::default() };
     Volume { retained: vec![copy], ..volume }
 }
 
@@ -137,4 +137,22 @@ fn abandoned_volume_starts_empty() {
         assert_eq!(run(&abandoned, &copies).actions, [create()]);
     }
     assert_eq!(run(&abandoned, &active(id(1), None)).actions, [retire(id(1)), create()]);
+}
+
+#[test]
+fn promotion_renames_its_source_and_never_creates_an_empty_copy() {
+    let source = CopyRef { node_id: "me".into(), volume_id: "v".into(), generation: 1 };
+    let new = Volume { promoted_from: Some(source), ..volume("me", 3, VolumeCondition::New) };
+    let promoted = [retaining(new, 1, false)];
+
+    let plan = run(&promoted, &active(id(1), None));
+    assert_eq!(plan, Plan { actions: vec![retire(id(1))], ..Plan::default() });
+
+    let retired = Copies { retired: [id(1)].into(), ..Copies::default() };
+    let restage =
+        Action::Restage { name: "data".into(), source: id(1), id: id(3), labels: BTreeMap::new() };
+    assert_eq!(run(&promoted, &retired).actions, [restage]);
+
+    let plan = run(&promoted, &Copies::default());
+    assert_eq!((plan.actions.len(), plan.states[&id(3)]), (0, CopyState::Missing));
 }

@@ -4,13 +4,13 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
-use swarm_api::{BackupStatus, RetainedCopy, Volume, VolumeOperation};
+use swarm_api::{BackupStatus, Volume, VolumeOperation};
 use swarm_client::engine::{Engine, EngineError, api_path};
 use swarm_client::volume::phase_name;
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::VolumeSummary;
 
-use super::backups;
+use super::{backups, copies};
 use super::lookup::{ClusterVolumes, OnWorker, to_docker_volume};
 use crate::client::Client;
 use crate::output::record::Record;
@@ -50,7 +50,10 @@ impl InspectFlags {
 
         if let Some(summary) = cluster.managed() {
             let document = get_managed(&cluster.engine(client, summary), summary).await?;
-            return Ok(with_cluster_state(document, summary));
+            let copies: Vec<Record> =
+                copies::fetch(client, name).await?.iter().map(copies::row).collect();
+            let state = state(summary).set("Copies", copies);
+            return Ok(Record::new().merge(document).set("Cluster", state).into());
         }
 
         match get(&engine, name).await {
@@ -105,14 +108,13 @@ fn state(summary: &VolumeSummary) -> Record {
         .set("Services", &summary.services);
 
     let Some(volume) = &summary.volume else { return record };
-    let Volume { operation, history, retained, backup, .. } = volume;
+    let Volume { operation, history, backup, .. } = volume;
     record
         .set("ID", &volume.id)
         .set("Generation", volume.generation)
         .set("UnavailableReason", &summary.unavailable_reason)
         .set("Operation", operation.as_ref().map(operation_record))
         .set("History", history.iter().map(operation_record).collect::<Vec<_>>())
-        .set("RetainedCopies", retained.iter().map(retained_record).collect::<Vec<_>>())
         .set("Backup", backup.as_ref().map(backup_record))
         .set("BackupProblems", &summary.backup_problems)
 }
@@ -134,13 +136,6 @@ fn operation_record(operation: &VolumeOperation) -> Record {
         .set("StartedAt", rfc3339(operation.started_at.as_ref()))
         .set("PhaseChangedAt", rfc3339(operation.phase_changed_at.as_ref()))
         .set("Error", error)
-}
-
-fn retained_record(copy: &RetainedCopy) -> Record {
-    Record::new()
-        .set("NodeID", &copy.node_id)
-        .set("Generation", copy.generation)
-        .set("ExpiresAt", rfc3339(copy.expires_at.as_ref()))
 }
 
 fn backup_record(status: &BackupStatus) -> Record {

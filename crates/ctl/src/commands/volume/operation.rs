@@ -144,7 +144,8 @@ impl Outcome {
     }
 }
 
-async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()> {
+/// Waits until the services with these names are running again.
+pub async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()> {
     let services = find_services(client, names).await?;
     let targets: Vec<WaitTarget> = services.iter().filter_map(wait_target).collect();
     if targets.is_empty() {

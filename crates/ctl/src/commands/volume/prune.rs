@@ -32,7 +32,7 @@ impl PruneFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let prompt = if self.all {
             "This will remove all unused volumes on the node, including managed volumes that no \
-             service refers to"
+             service refers to, whose data is retained for a day"
         } else {
             "This will remove all unused anonymous volumes on the node"
         };

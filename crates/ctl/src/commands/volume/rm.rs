@@ -7,9 +7,10 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_client::engine::{Engine, EngineError, api_path};
 use swarm_docker_types::volume::Volume;
-use swarm_rpc::RemoveVolumeRequest;
+use swarm_rpc::{RemoveVolumeRequest, VolumeCopyRole};
 use tokio::time::{sleep, timeout};
 
+use super::copies;
 use super::lookup::{ClusterVolumes, OnWorker};
 use crate::client::{Client, call};
 use crate::{batch, output};
@@ -23,6 +24,9 @@ pub struct RmFlags {
     /// Do not fail if a volume does not exist
     #[arg(short, long)]
     force: bool,
+    /// Delete the copies of a managed volume at once, even if it was already removed
+    #[arg(long, conflicts_with = "node")]
+    purge: bool,
     /// Node name or ID (default: the node of a managed volume, or the current node)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
@@ -43,14 +47,23 @@ impl RmFlags {
             None => ClusterVolumes::fetch(client, name, OnWorker::Silent).await?,
         };
 
+        let request = RemoveVolumeRequest { volume: name.to_owned(), purge: self.purge };
         if let Some(cluster) = &cluster
             && let Some(summary) = cluster.managed()
         {
-            call!(client, remove_volume, RemoveVolumeRequest { volume: name.to_owned() })?;
+            call!(client, remove_volume, request)?;
             if summary.unavailable_reason.is_empty() && !summary.node_id.is_empty() {
                 wait_until_deleted(&cluster.engine(client, summary), name).await;
             }
             return Ok(());
+        }
+
+        if self.purge {
+            let copies = copies::fetch(client, name).await?;
+            if copies.iter().any(|copy| copy.role() == VolumeCopyRole::Removed) {
+                call!(client, remove_volume, request)?;
+                return Ok(());
+            }
         }
 
         let result =
@@ -78,7 +91,7 @@ async fn wait_until_deleted(engine: &Engine, name: &str) {
     };
     if timeout(DELETION_TIMEOUT, wait).await.is_err() {
         output::diagnostic(format_args!(
-            "warning: the node has not deleted the data of volume {name} yet"
+            "warning: the node has not removed volume {name} yet"
         ));
     }
 }

@@ -1,6 +1,7 @@
 //! The volume inventory of a node, and the hysteresis that keeps small size changes out of the Raft
 //! log.
 
+use swarm_api::time::UnixTime;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_api::{LocalVolume, id, name};
 
@@ -35,7 +36,8 @@ pub(super) fn sanitize(stored: &[LocalVolume], reported: &[LocalVolume]) -> Vec<
             Err(_) => 0,
         };
         let size_bytes = settle_size(stored_size, volume.size_bytes);
-        inventory.push(LocalVolume { size_bytes, ..volume.clone() });
+        let created_at = volume.created_at.as_ref().map(|time| UnixTime::from(time).into());
+        inventory.push(LocalVolume { size_bytes, created_at, ..volume.clone() });
     }
     inventory
 }

@@ -100,17 +100,19 @@ impl Writer<'_> {
         let mut volume = stored.clone();
         let is_current =
             volume.node_id() == Some(self.node_id) && volume.generation == report.generation;
+        // A new volume has not been created on the node yet, so its absence is no loss.
+        let should_have_data =
+            volume.condition() != VolumeCondition::New || volume.promoted_from.is_some();
+
         match CopyState::try_from(report.state) {
             Ok(CopyState::Deleted) => {
                 volume.retained.retain(|copy| {
-                    let is_deleted = copy.expired
-                        && copy.node_id() == self.node_id
-                        && copy.generation == report.generation;
+                    let is_deleted =
+                        copy.node_id() == self.node_id && copy.generation == report.generation;
                     !is_deleted
                 });
             }
-            // A new volume has not been created on the node yet, so its absence is no loss.
-            Ok(CopyState::Missing) if is_current && volume.condition() != VolumeCondition::New => {
+            Ok(CopyState::Missing) if is_current && should_have_data => {
                 volume.set_condition(VolumeCondition::Missing);
             }
             Ok(CopyState::Present) if is_current && !volume.is_reverted() => {

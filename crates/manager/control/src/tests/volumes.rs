@@ -5,7 +5,7 @@ use swarm_problem::Check;
 
 use super::*;
 use crate::testing::volumes::*;
-use crate::volume::{abandon, removal};
+use crate::volume::{abandon, copies, removal};
 
 async fn cluster() -> ControlContext {
     let context = test_context().await;
@@ -64,14 +64,55 @@ async fn removal_requires_that_no_service_refers_to_the_volume() {
     add_volume(&context, "data").await;
     create_service(&context, with_mounts("db", 0, &["src=data"])).await.unwrap();
     let remove = async |volume: &str| {
-        removal::remove_volume(&context, RemoveVolumeRequest { volume: volume.into() }).await
+        let request = RemoveVolumeRequest { volume: volume.into(), purge: false };
+        removal::remove_volume(&context, request).await
     };
     assert_eq!(message(remove("data").await), "volume data is in use by service db");
     service::remove(&context, RemoveServiceRequest { service: "db".into() }).await.unwrap();
     assert_eq!(message(remove("id-da").await), "volume id-da not found");
     remove("data").await.unwrap();
-    assert!(context.store.view().pending_delete::<Volume>().all(|v| v.retained[0].expired));
     assert!(context.store.view().by_name::<Volume>("data").is_none());
+    assert_eq!(copy_roles(&context).await, [VolumeCopyRole::Removed]);
+
+    let purge = RemoveVolumeRequest { volume: "data".into(), purge: true };
+    removal::remove_volume(&context, purge).await.unwrap();
+    assert!(context.store.view().pending_delete::<Volume>().all(|v| v.retained[0].expired));
+    assert_eq!(copy_roles(&context).await, []);
+}
+
+async fn list_copies(context: &ControlContext) -> Vec<VolumeCopy> {
+    copies::list(context, ListVolumeCopiesRequest::default()).await.unwrap().copies
+}
+
+async fn copy_roles(context: &ControlContext) -> Vec<VolumeCopyRole> {
+    list_copies(context).await.iter().map(VolumeCopy::role).collect()
+}
+
+#[tokio::test]
+async fn promotion_starts_a_new_generation_and_retains_the_other_copies() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let promote = async |index: usize| {
+        let copy_id = list_copies(&context).await.remove(index).id;
+        copies::promote(&context, PromoteVolumeCopyRequest { volume: "data".into(), copy_id }).await
+    };
+    assert!(message(promote(0).await).contains("already current"));
+
+    let newer = CopyRef { node_id: "b".into(), volume_id: "id-data".into(), generation: 2 };
+    edit::<Volume>(&context, "id-data", |volume| {
+        volume.conflicts = vec![newer.clone()];
+        volume.last_generation = 2;
+    })
+    .await;
+    assert!(message(move_to(&context, "data", "c").await).contains("conflicting copies"));
+
+    let volume = promote(1).await.unwrap().volume.unwrap();
+    assert_eq!((volume.node_id.as_str(), volume.generation), ("b", 3));
+    assert_eq!((volume.promoted_from, volume.conflicts.len()), (Some(newer), 0));
+    assert_eq!(volume.retained.iter().filter(|copy| !copy.expired).count(), 2);
+
+    set_down(&context, "a").await;
+    assert!(message(promote(2).await).ends_with("node a, which is not ready"));
 }
 
 #[tokio::test]

@@ -18,7 +18,8 @@ pub async fn abandon(
     let volume = context
         .update_object(&request.volume, |tx| {
             let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
-            let is_available = operation::copy_node(tx.view(), &volume).is_ok();
+            let is_available =
+                operation::copy_node(tx.view(), &volume).is_ok() || !volume.conflicts.is_empty();
             if is_available && !request.force {
                 return Err(ApiError::Conflict(format!(
                     "volume {} is available on node {}: use --force to discard its data",
@@ -28,7 +29,7 @@ pub async fn abandon(
             }
 
             operation::ensure_idle(&mut volume, now)?;
-            volume.retire_current_copy(now);
+            volume.retire_all_copies(now);
             volume.generation = volume.allocate_generation();
             volume.size_bytes = 0;
             volume.set_condition(VolumeCondition::New);

@@ -89,6 +89,9 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             format!("no longer exists on node {hostname}")
         }
+        Some(_) if !volume.conflicts.is_empty() => {
+            format!("has conflicting copies: see 'swarmctl volume copies {}'", volume.name())
+        }
         Some(node) => return Ok(node),
     };
     Err(ApiError::Conflict(format!("volume {} {problem}", volume.name())))

@@ -9,6 +9,7 @@ use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
+use super::copies;
 use crate::in_use::bound_tasks;
 
 /// Time for which a failed automatic move is reported. If the move is still needed, it is retried
@@ -71,7 +72,12 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     } else {
         String::new()
     };
-    let remedy = format!("{alternative}run 'swarmctl volume restore {}'", volume.name());
+    let name = volume.name();
+    let remedy = if copies::has_alternative(view, volume) {
+        format!("{alternative}choose from 'swarmctl volume copies {name}', or restore a backup")
+    } else {
+        format!("{alternative}run 'swarmctl volume restore {name}'")
+    };
     report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
 }
 

@@ -1,5 +1,5 @@
-//! Removal of managed volumes. The object is retained until the nodes have deleted all of its
-//! copies.
+//! Removal of managed volumes. Their copies are retained like outdated ones unless they are purged,
+//! and the object remains until the nodes have deleted all of them.
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
@@ -12,6 +12,7 @@ use swarm_spec::volume::claim;
 use super::{lookup, operation};
 use crate::context::ControlContext;
 use crate::in_use::bound_tasks;
+use crate::operator;
 
 /// Removes a managed volume; see [`remove`].
 pub async fn remove_volume(
@@ -22,27 +23,68 @@ pub async fn remove_volume(
 
     context
         .write_idempotent(|tx| {
+            let name = lookup::authorized_name(context, tx.view(), &request.volume)?;
+
+            // Earlier volumes of this name may have belonged to another stack.
+            let is_admin = operator::restricted_client(context.client.as_ref()).is_none();
+            let has_purged = request.purge && is_admin && purge_removed(tx, &name)?;
+            if has_purged && tx.view().by_name::<Volume>(&name).is_none() {
+                return Ok(());
+            }
+
             let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
             operation::ensure_idle(&mut volume, now)?;
-            remove(tx, volume, now)
+            let retention = if request.purge { Copies::Purge } else { Copies::Retain };
+            remove(tx, volume, retention, now)
         })
         .await?;
     Ok(RemoveVolumeResponse {})
 }
 
-/// Marks a volume and its copies for deletion. Fails if it is in use.
-pub fn remove(tx: &mut Transaction, mut volume: Volume, now: UnixTime) -> Result<(), ApiError> {
+/// Fate of the copies of a removed volume.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Copies {
+    Retain,
+    Purge,
+}
+
+/// Marks a volume as removed, which frees its name. Fails if it is in use.
+pub fn remove(
+    tx: &mut Transaction,
+    mut volume: Volume,
+    copies: Copies,
+    now: UnixTime,
+) -> Result<(), ApiError> {
     if let Some(user) = find_user(tx.view(), &volume) {
         return Err(ApiError::Conflict(format!("volume {} is in use by {user}", volume.name())));
     }
 
-    // The current copy joins the retained ones. Nodes delete the retained copies that have expired.
-    volume.retire_current_copy(now);
-    for copy in &mut volume.retained {
-        copy.expired = true;
+    volume.retire_all_copies(now);
+    if copies == Copies::Purge {
+        expire_copies(&mut volume);
     }
     volume.pending_delete = true;
     Ok(tx.update(volume)?)
+}
+
+/// Expires the copies of the removed volumes called `name`. Returns whether there are such volumes.
+fn purge_removed(tx: &mut Transaction, name: &str) -> Result<bool, ApiError> {
+    let removed = tx.view().pending_delete::<Volume>().filter(|volume| volume.copy_name() == name);
+    let removed: Vec<Volume> = removed.cloned().collect();
+    let exists = !removed.is_empty();
+
+    for mut volume in removed {
+        expire_copies(&mut volume);
+        tx.update(volume)?;
+    }
+    Ok(exists)
+}
+
+/// Makes the nodes delete the retained copies.
+fn expire_copies(volume: &mut Volume) {
+    for copy in &mut volume.retained {
+        copy.expired = true;
+    }
 }
 
 /// Describes a service, task or operation that uses the volume.

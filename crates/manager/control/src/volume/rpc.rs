@@ -7,6 +7,10 @@ crate::control_service! {
     impl volumes_server::Volumes for Control;
 
     list_volumes(ListVolumesRequest) -> ListVolumesResponse = volume::list::list;
+    list_volume_copies(ListVolumeCopiesRequest) -> ListVolumeCopiesResponse = volume::copies::list;
+    promote_volume_copy(PromoteVolumeCopyRequest) -> PromoteVolumeCopyResponse =
+        volume::copies::promote,
+        audit |request, view| describe_volume(view, &request.volume);
     list_unprotected_data(ListUnprotectedDataRequest) -> ListUnprotectedDataResponse =
         volume::unprotected::list;
     move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start,

@@ -199,6 +199,7 @@ fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
         || operation_step(volume) != operation_step(old)
         || volume.node_id != old.node_id
         || volume.retained != old.retained
+        || volume.conflicts != old.conflicts
         || volume.bound_services != old.bound_services
 }
 

@@ -86,7 +86,7 @@ impl World {
     /// Abandons the volume as the control API does.
     fn abandon(&self, name: &str) {
         self.edit_volume(name, |volume| {
-            volume.retire_current_copy(self.now);
+            volume.retire_all_copies(self.now);
             volume.generation = volume.allocate_generation();
             volume.set_condition(VolumeCondition::New);
         });

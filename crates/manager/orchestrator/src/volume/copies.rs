@@ -1,11 +1,10 @@
-//! Copies of a volume: adoption of a current copy that reappears on another node, and expiry of
-//! outdated copies. The terms are defined in [`crate::volume`].
+//! Copies of a volume: adoption of a current copy that reappears on another node, detection of
+//! conflicts, and expiry of outdated copies. The terms are defined in [`crate::volume`].
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
+use swarm_api::{CopyRef, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};
@@ -19,6 +18,8 @@ const MAX_RETAINED_COPIES: usize = 64;
 /// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size
 /// of the object.
 const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
+/// Maximum number of entries in `Volume.conflicts`.
+const MAX_CONFLICTS: usize = 16;
 /// Maximum number of generations by which a reported copy may be ahead of the managers. Without a
 /// limit, a node could report a number near `u64::MAX` and leave none for later copies.
 const MAX_GENERATION_GAP: u64 = 1 << 20;
@@ -39,10 +40,11 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         .map(|(node, local)| (node.id(), local.generation))
         .collect();
     recover_current_copy(pass, &mut volume, &reported);
+    record_conflicts(&mut volume, &reported);
     retain_outdated_copies(&mut volume, &reported, pass.now);
 
     // An outdated copy may be the only data left while the current copy is unavailable.
-    if unavailable_reason(pass.view, &volume).is_none() {
+    if volume.pending_delete || unavailable_reason(pass.view, &volume).is_none() {
         expire_copies(pass, &mut volume, wakeup);
     }
 
@@ -58,12 +60,11 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
         Some(_) => volume.condition() == VolumeCondition::Missing,
         None => unavailable_reason(pass.view, volume).is_some(),
     };
-    if !is_lost || volume.operation.is_some() {
+    if !is_lost || volume.operation.is_some() || volume.pending_delete {
         return;
     }
 
-    let newest_known = volume.last_generation.max(volume.generation);
-    let plausible = volume.generation..=newest_known.saturating_add(MAX_GENERATION_GAP);
+    let plausible = volume.generation..=max_plausible_generation(volume);
     let candidates = reported.iter().filter(|(node_id, generation)| {
         let is_lost_copy = volume.node_id() == Some(node_id) && *generation == volume.generation;
         plausible.contains(generation) && !is_lost_copy && may_own(pass, volume, node_id)
@@ -83,6 +84,45 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
     volume.generation = generation;
     volume.last_generation = volume.last_generation.max(generation);
     volume.set_condition(VolumeCondition::Present);
+    if volume.recovered_generation != 0 {
+        volume.recovered_generation = generation;
+    }
+}
+
+fn max_plausible_generation(volume: &Volume) -> u64 {
+    volume.last_generation.max(volume.generation).saturating_add(MAX_GENERATION_GAP)
+}
+
+/// Records the reported copies that the managers cannot rank below the current one.
+///
+/// Suppose that a volume is restored on another node, and the cluster is then recovered from an
+/// earlier snapshot. Both nodes have a usable copy, and either may have received writes since. Only
+/// the user can choose between them.
+fn record_conflicts(volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
+    let oldest = match volume.recovered_generation {
+        0 => volume.generation,
+        recovered => volume.generation.min(recovered.saturating_add(1)),
+    };
+    let conflicting = oldest..=max_plausible_generation(volume);
+
+    volume.conflicts.clear();
+    for &(node_id, generation) in reported {
+        // An owner with another generation reports its current copy as missing instead.
+        let is_on_other_node = volume.node_id().is_some_and(|owner| owner != node_id);
+        if is_on_other_node
+            && conflicting.contains(&generation)
+            && !is_retained(volume, node_id, generation)
+            && volume.conflicts.len() < MAX_CONFLICTS
+        {
+            let volume_id = volume.id.clone();
+            volume.conflicts.push(CopyRef { node_id: node_id.into(), volume_id, generation });
+            volume.last_generation = volume.last_generation.max(generation);
+        }
+    }
+}
+
+fn is_retained(volume: &Volume, node_id: &Id<Node>, generation: u64) -> bool {
+    volume.retained.iter().any(|copy| copy.node_id() == node_id && copy.generation == generation)
 }
 
 /// Returns whether the node meets the constraints of all services of the volume. Reports cannot
@@ -98,15 +138,20 @@ fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &Id<Node>) -> bool {
 /// containers.
 fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
     for &(node_id, generation) in reported {
-        let is_known =
-            volume.retained.iter().any(|c| c.node_id() == node_id && c.generation == generation);
+        // The inventory can still list the source of a promotion after the node has renamed it.
+        let mut tracked = volume.conflicts.iter().chain(&volume.promoted_from);
+        let is_tracked = tracked.any(|copy| {
+            copy.node_id == node_id.as_str()
+                && copy.volume_id == volume.id
+                && copy.generation == generation
+        });
+
         if generation < volume.generation
-            && !is_known
+            && !is_tracked
+            && !is_retained(volume, node_id, generation)
             && volume.retained.len() < MAX_RETAINED_COPIES
         {
-            let expires_at = Some((now + RETENTION_PERIOD).into());
-            let node_id = node_id.into();
-            volume.retained.push(RetainedCopy { node_id, generation, expires_at, expired: false });
+            volume.retained.push(RetainedCopy::new(node_id.into(), generation, now));
         }
     }
 }

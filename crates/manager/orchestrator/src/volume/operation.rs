@@ -65,6 +65,8 @@ enum Failure {
     NodeDraining { host: String },
     #[error("volume {volume} is missing from node {host}")]
     SourceMissing { volume: String, host: String },
+    #[error("volume {volume} has conflicting copies")]
+    Conflict { volume: String },
     #[error("volume {volume} was created on node {host} during the restore")]
     NameConflict { volume: String, host: String },
     #[error("node {host} finished before the tasks stopped")]
@@ -173,6 +175,12 @@ impl Operation {
         let node_id = self.state.node_id();
         if let Some(failure) = node_loss(pass.node(node_id), hostname(pass, node_id)) {
             return Some(Step::Fail(failure));
+        }
+        // A restore resolves a conflict. Any other operation might spread the wrong data.
+        if kind != Kind::Restore
+            && let Some(volume) = self.volumes.iter().find(|volume| !volume.conflicts.is_empty())
+        {
+            return Some(Step::Fail(Failure::Conflict { volume: volume.name().to_owned() }));
         }
         if let Some(failure) = self.name_conflict(pass) {
             return Some(Step::Fail(failure));
@@ -410,8 +418,10 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
         Kind::Move | Kind::Restore => {
             if operation.kind() == Kind::Move {
                 copies::expire_superseded(volume);
+                volume.retire_current_copy(pass.now);
+            } else {
+                volume.retire_all_copies(pass.now);
             }
-            volume.retire_current_copy(pass.now);
             set_owner(pass, volume, operation.node_id());
             volume.generation = operation.generation;
             volume.set_condition(VolumeCondition::Present);

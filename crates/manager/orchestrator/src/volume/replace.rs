@@ -141,12 +141,14 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
 }
 
 /// Replaces the tasks that are bound to a copy that is neither current nor being created, because
-/// the volume was abandoned or an operation ended without a commit.
+/// the volume was abandoned or an operation ended without a commit. A conflict also stops the tasks
+/// on the current copy, whose writes would be lost if the user chooses the other one.
 pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &Id<Volume>) {
     let volume = pass.volume(volume_id);
     let stale = pass.tasks_of_volume(volume_id).filter(|task| {
         let has_copy = volume.is_some_and(|volume| {
-            uses_current_copy(task, volume) || uses_staged_copy(task, volume)
+            let is_usable = uses_current_copy(task, volume) && volume.conflicts.is_empty();
+            is_usable || uses_staged_copy(task, volume)
         });
         is_live(task) && !has_copy
     });
@@ -162,6 +164,9 @@ fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
     let Some(volume) = volume else { return "the task's volume was removed".to_owned() };
     let name = volume.name();
     let generation = bound_generation(task, volume);
+    if !volume.conflicts.is_empty() {
+        return format!("volume {name} has conflicting copies");
+    }
 
     let origin = volume.history.iter().rfind(|op| Some(op.generation) == generation);
     match origin.filter(|operation| !operation.error.is_empty()) {

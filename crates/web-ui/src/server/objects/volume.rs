@@ -170,7 +170,8 @@ pub async fn cancel(context: Context, Query(target): Query<Target>) -> Result<St
 pub async fn remove(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
     let name = target.name.as_str();
     if target.node.is_empty() {
-        call!(context.client, remove_volume, RemoveVolumeRequest { volume: name.to_owned() })?;
+        let request = RemoveVolumeRequest { volume: name.to_owned(), purge: false };
+        call!(context.client, remove_volume, request)?;
     } else {
         let request = |engine: Engine| async move { engine.remove_volume(name, false).await };
         context.query_node(&target.node, ACTION_TIMEOUT, request).await?;
