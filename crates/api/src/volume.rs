@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::generated::{
-    BackupConsistency, Node, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
+    BackupConsistency, Node, NodeAvailability, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
     VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
@@ -16,6 +16,17 @@ pub const MAX_LOCAL_VOLUMES: usize = 256;
 pub const HISTORY_LEN: usize = 8;
 /// Time for which an outdated copy is retained.
 pub const RETENTION_PERIOD: Duration = Duration::from_secs(24 * 3600);
+/// Node label that makes a drain stop stateful tasks instead of moving their volumes. It is a label
+/// so that Docker clients preserve it, and is removed when the drain ends.
+pub const MAINTENANCE_LABEL: &str = "swarm.maintenance";
+
+impl Node {
+    /// Returns whether the node is drained, but keeps its managed volumes.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.availability() == NodeAvailability::Drain
+            && self.labels().is_some_and(|labels| labels.contains_key(MAINTENANCE_LABEL))
+    }
+}
 
 impl Volume {
     /// Returns the binding to the current copy.

@@ -54,6 +54,9 @@ pub fn describe_progress(operation: &VolumeOperation) -> String {
     let activity = activity(operation);
     match (operation.phase(), percent_done(operation)) {
         (VolumePhase::Finalizing, _) => format!("{activity} ({})", finalizing_label(operation)),
+        _ if !operation.awaited_slot.is_empty() => {
+            format!("{activity} (waiting for {} to run)", operation.awaited_slot)
+        }
         (_, Some(percent)) => format!("{activity} ({percent}%)"),
         (_, None) => activity.to_owned(),
     }

@@ -89,7 +89,15 @@ pub async fn update(
                 check_promotable(&node)?;
             }
 
-            node.spec = Some(spec.clone());
+            let was_drained = node.availability() == NodeAvailability::Drain;
+            let new_spec = node.spec.insert(spec.clone());
+            if was_drained
+                && new_spec.availability() != NodeAvailability::Drain
+                && let Some(annotations) = &mut new_spec.annotations
+            {
+                annotations.labels.remove(swarm_api::volume::MAINTENANCE_LABEL);
+            }
+
             context.set_expected_version(tx.view(), &mut node, request.version);
             tx.update(node)?;
             Ok(id)

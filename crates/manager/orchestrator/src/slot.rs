@@ -6,6 +6,7 @@
 //! pass raises that state. The task that it replaces in the slot is its *predecessor*.
 
 pub(crate) mod bound_copy;
+pub(crate) mod disruption;
 pub(crate) mod new_task;
 pub(crate) mod node_condition;
 pub(crate) mod restart_policy;

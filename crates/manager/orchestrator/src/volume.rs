@@ -28,7 +28,7 @@ pub(crate) mod automatic_move;
 pub(crate) mod binding;
 mod copies;
 mod operation;
-mod replace;
+pub(crate) mod replace;
 mod retry;
 pub(crate) mod site;
 pub(crate) mod unmanaged;

@@ -39,7 +39,9 @@ pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> 
 
 async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     let client = &client.with_leader_wait((!timeout.is_zero()).then_some(timeout));
-    let id = find(client, node).await?.id;
+    let draining = find(client, node).await?;
+    let keeps_volumes = draining.is_in_maintenance();
+    let id = draining.id;
 
     let started = Instant::now();
     let mut last_status = DrainStatus::default();
@@ -55,7 +57,9 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
         if let Some(failure) = volumes.check_failure() {
             bail!("draining node {node} is blocked (continuing in the background): {failure}");
         }
-        current.add_waiting(&volumes.waiting_tasks(client).await?);
+        if !keeps_volumes {
+            current.add_waiting(&volumes.waiting_tasks(client).await?);
+        }
 
         let moves = volumes.operation_lines(display.is_terminal(), !current.remaining.is_empty());
         if current.remaining.is_empty() && moves.is_empty() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::constraint::LABEL_PREFIXES;
+use swarm_api::volume::MAINTENANCE_LABEL;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
 use super::{drain, resolve_self, update_spec};
@@ -22,6 +23,10 @@ pub struct UpdateFlags {
     /// Availability of the node
     #[arg(long, value_enum)]
     availability: Option<Availability>,
+    /// Stop the tasks with managed volumes instead of moving their data, for example for a reboot
+    /// (requires --availability drain)
+    #[arg(long)]
+    maintenance: bool,
     /// Set a node label
     #[arg(long, value_name = "KEY[=VALUE]")]
     label_add: Vec<String>,
@@ -48,6 +53,9 @@ impl UpdateFlags {
             && self.availability.is_none()
             && self.label_add.is_empty()
             && self.label_rm.is_empty();
+        if self.maintenance && self.availability != Some(Availability::Drain) {
+            bail!("--maintenance requires --availability drain");
+        }
         if no_changes {
             bail!(
                 "no changes specified: at least one option is required (see 'swarmctl node \
@@ -77,6 +85,12 @@ impl UpdateFlags {
         }
 
         let node_labels = &mut spec.annotations.get_or_insert_default().labels;
+        if self.maintenance {
+            node_labels.insert(MAINTENANCE_LABEL.to_owned(), "true".to_owned());
+        } else if self.availability.is_some() {
+            node_labels.remove(MAINTENANCE_LABEL);
+        }
+
         for key in &self.label_rm {
             if node_labels.remove(key).is_none() {
                 bail!("key {key} doesn't exist in node's labels");

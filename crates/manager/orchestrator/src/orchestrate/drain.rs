@@ -1,16 +1,20 @@
 //! Node draining. Slots move to other nodes at the service's update parallelism, and the
-//! replacement starts first if possible. Tasks that cannot run on another node are stopped.
+//! replacement starts first if possible. Tasks that cannot run on another node are stopped, and
+//! so are those with managed volumes if the node is in maintenance.
 
 use swarm_api::time::UnixTime;
-use swarm_api::{Service, Task, TaskState, UpdateConfig, UpdateOrder};
+use swarm_api::{Node, Service, Task, TaskState, UpdateConfig, UpdateOrder};
 
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
+use crate::slot::bound_copy::{is_superseded, mounted_names};
+use crate::slot::disruption::{self, Permission};
 use crate::slot::new_task::{replace_task, retry_replacement};
 use crate::slot::node_condition::NodeCondition;
 use crate::slot::restart_policy::should_restart;
 use crate::slot::serving::AvailabilityGuard;
 use crate::slot::{Slot, is_prepared, may_overlap, self_terminated, tasks_by_slot, update_order};
+use crate::volume::replace;
 
 /// Per-pass limits on moving a service's slots: the remaining parallelism and the tasks that must
 /// keep serving. Computed on first use.
@@ -42,12 +46,10 @@ impl DrainBudget {
 /// Returns the update parallelism minus the number of slots that are already moving.
 fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
     let config = service.spec.as_ref().and_then(|s| s.update.as_ref());
-    let configured = config.map_or(1, |config| config.parallelism);
-    // A parallelism of 0 means unlimited.
-    if configured == 0 || service.is_job() {
+    let parallelism = disruption::limit(config);
+    if parallelism == usize::MAX || service.is_job() {
         return usize::MAX;
     }
-    let parallelism = usize::try_from(configured).unwrap_or(usize::MAX);
 
     let moving =
         tasks_by_slot(pass, service.id()).into_values().filter(|tasks| is_moving(tasks)).count();
@@ -77,6 +79,10 @@ pub(crate) fn drain_slot(
         .iter()
         .partition(|task| NodeCondition::for_task(pass, task) == NodeCondition::Draining);
     let Some(&last_draining) = draining.last() else { return };
+    if stays_with_volumes(pass, last_draining) && !service.is_job() {
+        return stop_for_maintenance(pass, service, &draining);
+    }
+
     let has_replacement = !on_other_nodes.is_empty();
     // The task of a global service belongs to its node, and is never replaced on another one.
     let can_move = !has_replacement && !service.is_global();
@@ -109,6 +115,31 @@ pub(crate) fn drain_slot(
 
     if should_move && budget.try_take_move(pass, service) {
         create_replacement(pass, service, last_draining, tasks, wakeup);
+    }
+}
+
+/// Returns whether the task has managed volumes that remain on its node during the drain.
+fn stays_with_volumes(pass: &Pass<'_>, task: &Task) -> bool {
+    !task.volumes.is_empty()
+        && pass.node_of(task).is_some_and(Node::is_in_maintenance)
+        && !is_superseded(pass, task)
+}
+
+/// Stops the tasks of a slot if the disruption budget allows it. Their replacement is pending until
+/// the node is active again.
+fn stop_for_maintenance(pass: &mut Pass<'_>, service: &Service, tasks: &[&Task]) {
+    for task in tasks {
+        // The other slots with data on this node must stop too, so they do not block this one.
+        let has_data_here = |other: &Task| {
+            let mut volumes = mounted_names(service, other).filter_map(|n| pass.volume_by_name(&n));
+            volumes.any(|volume| volume.node_id == task.node_id)
+        };
+
+        if task.state() < TaskState::Running
+            || disruption::request(pass, service, has_data_here) == Permission::Granted
+        {
+            replace::restart(pass, task, "node is drained for maintenance");
+        }
     }
 }
 

@@ -234,7 +234,8 @@ impl StatefulScheduler<'_> {
             let name = volumes.first()?.name();
             let reason = format!(
                 "volume {name} must move because {cause}, but no node is suitable for all of \
-                 its services"
+                 its services: check their constraints, reservations and replicas per node, or \
+                 drain the node with --maintenance"
             );
             return Some(Placement::without_move(Outcome::Unschedulable(reason)));
         };

@@ -1,13 +1,19 @@
 //! Availability guard for updates and drains: the last task that serves requests is not stopped
 //! while another task is starting. Tasks that may never start are ignored, so the guard cannot
 //! block indefinitely. The caller selects which tasks to stop.
+//!
+//! The replicas of a stateful service are not interchangeable, so its starting slots also count
+//! against its [`disruption`] budget, whatever stopped them.
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Service, Task, TaskState, UpdateConfig};
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, Task, TaskState, UpdateConfig, Volume, VolumePhase};
+use swarm_spec::volume::claim::{self, Claim};
 
+use super::bound_copy::mounted_names;
 use super::node_condition::is_node_lost;
-use super::{Slot, replicas, tasks_by_slot};
+use super::{Slot, disruption, replicas, tasks_by_slot};
 use crate::pass::Pass;
 
 /// Number of consecutive failures after which a task is no longer expected to start.
@@ -31,6 +37,8 @@ pub(crate) struct AvailabilityGuard {
     starting_count: usize,
     /// Whether the service's parallelism replaces all tasks simultaneously.
     replace_all: bool,
+    /// Number of starting slots at which no further task is stopped.
+    max_starting: usize,
 }
 
 impl AvailabilityGuard {
@@ -46,13 +54,16 @@ impl AvailabilityGuard {
         // tasks.
         let slots = slots.filter(|(slot, _)| !slot.canary);
         let slots: BTreeMap<Slot, SlotAvailability> =
-            slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
+            slots.map(|(slot, tasks)| (slot, slot_availability(pass, service, &tasks))).collect();
 
         let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
         let parallelism = config.map_or(1, |c| c.parallelism);
         // A parallelism of 0 means unlimited.
         let replace_all = parallelism == 0 || parallelism >= total;
-        AvailabilityGuard::new(slots, replace_all)
+
+        let is_stateful = claim::first_slot_claims(service).iter().any(Claim::is_stateful);
+        let max_starting = if is_stateful { disruption::limit(config) } else { usize::MAX };
+        AvailabilityGuard { max_starting, ..AvailabilityGuard::new(slots, replace_all) }
     }
 
     fn new(slots: BTreeMap<Slot, SlotAvailability>, replace_all: bool) -> AvailabilityGuard {
@@ -60,6 +71,7 @@ impl AvailabilityGuard {
             serving_count: slots.values().filter(|s| **s == SlotAvailability::Serving).count(),
             starting_count: slots.values().filter(|s| **s == SlotAvailability::Starting).count(),
             replace_all,
+            max_starting: usize::MAX,
             slots,
         }
     }
@@ -79,6 +91,10 @@ impl AvailabilityGuard {
             return false;
         }
 
+        if self.starting_count >= self.max_starting {
+            return false;
+        }
+
         self.serving_count = self.serving_count.saturating_sub(1);
         self.starting_count += 1;
         self.slots.insert(slot.clone(), SlotAvailability::Starting);
@@ -86,9 +102,34 @@ impl AvailabilityGuard {
     }
 }
 
-fn slot_availability(pass: &Pass<'_>, tasks: &[&Task]) -> SlotAvailability {
-    let active = tasks.iter().filter(|t| t.should_run() && !t.is_completed_job_task());
-    active.map(|t| task_availability(pass, t)).max().unwrap_or(SlotAvailability::Vacant)
+/// Returns the availability of the slot with these tasks.
+pub(super) fn slot_availability(
+    pass: &Pass<'_>,
+    service: &Service,
+    tasks: &[&Task],
+) -> SlotAvailability {
+    let mut best = SlotAvailability::Vacant;
+    for task in tasks.iter().filter(|task| task.should_run() && !task.is_completed_job_task()) {
+        best = best.max(task_availability(pass, task));
+
+        // A task that waits for a backup is pending, but not for lack of a node.
+        if best == SlotAvailability::Vacant && task.state() == TaskState::Pending {
+            let mut volumes = mounted_names(service, task).filter_map(|n| pass.volume_by_name(&n));
+            if volumes.any(|volume| keeps_tasks_stopped(volume, pass.now)) {
+                best = SlotAvailability::Starting;
+            }
+        }
+    }
+    best
+}
+
+/// Returns whether an operation is finalizing, or has ended in this pass, whose scheduling stage is
+/// still to come.
+fn keeps_tasks_stopped(volume: &Volume, now: UnixTime) -> bool {
+    match &volume.operation {
+        Some(operation) => operation.phase() == VolumePhase::Finalizing,
+        None => volume.history.last().is_some_and(|last| last.phase_changed_at == Some(now.into())),
+    }
 }
 
 /// Returns the availability provided by an active task.

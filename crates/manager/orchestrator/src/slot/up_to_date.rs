@@ -2,12 +2,14 @@
 
 use swarm_api::constraint::Constraint;
 use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
+use swarm_spec::volume::policy::BACKUP_PREFIX;
 
 use super::ingress_network;
 use crate::pass::Pass;
 
 /// Returns whether recreating the task would have no effect. Replica counts, service labels and
-/// update settings are ignored, as are constraint changes that the task's node satisfies.
+/// the settings of updates and backups are ignored, as are constraint changes that the task's node
+/// satisfies.
 pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let Some(current) = service.spec.as_ref().and_then(task_template) else { return true };
     endpoint_matches(pass, service, task)
@@ -54,15 +56,30 @@ fn task_template(spec: &ServiceSpec) -> Option<&TaskSpec> {
     task.as_ref()
 }
 
-/// Returns whether the specs are equal, or differ only in constraints and the task's node meets the
-/// current ones.
+/// Returns whether the specs are equal, or differ only in backup settings and in constraints that
+/// the task's node meets.
 fn is_equivalent_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
+    if old == current {
+        return true;
+    }
+
+    let old = &without_backup_settings(old);
+    let current = &without_backup_settings(current);
     if old == current {
         return true;
     }
 
     without_constraints(old) == without_constraints(current)
         && pass.node_of(task).is_some_and(|node| meets_constraints(node, current))
+}
+
+/// Removes the labels that only the managers read.
+fn without_backup_settings(spec: &TaskSpec) -> TaskSpec {
+    let mut spec = spec.clone();
+    for mount in spec.container.iter_mut().flat_map(|container| &mut container.mounts) {
+        mount.volume_labels.retain(|key, _| !key.starts_with(BACKUP_PREFIX));
+    }
+    spec
 }
 
 fn without_constraints(spec: &TaskSpec) -> TaskSpec {

@@ -9,6 +9,7 @@ use swarm_spec::mount;
 use super::*;
 
 mod adoption;
+mod disruption;
 mod moves;
 mod operations;
 mod placement;

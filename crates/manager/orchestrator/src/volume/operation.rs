@@ -11,7 +11,7 @@
 //! it needs the tasks to stop, and finally `Finished` or `Failed`. Each pass derives the next
 //! [`Step`] from both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
@@ -25,7 +25,8 @@ use swarm_api::{
 use super::{automatic_move, copies, hostname, owner_hostname, replace, set_owner};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::bound_copy::{is_live, uses_current_copy, uses_staged_copy};
+use crate::slot::bound_copy::{is_live, mounted_names, uses_current_copy, uses_staged_copy};
+use crate::slot::disruption::{self, Permission};
 use crate::slot::exited_unexpectedly;
 use crate::slot::node_condition::stop_timeout;
 
@@ -38,11 +39,16 @@ const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAX_MOVE_DOWNTIME: Duration = Duration::from_secs(2 * 3600);
 /// Maximum time for which a move waits for a replacement task to be assigned to the destination.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval at which an operation that waits for another slot looks again. A task that reaches the
+/// running state does not always trigger a pass.
+const BUDGET_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Next step of an operation.
 enum Step {
     /// Stay in the current phase.
     Continue,
+    /// Stay in the preparing phase until the slot with this name is running.
+    AwaitSlot(String),
     /// Enter the finalizing phase.
     Finalize,
     Succeed,
@@ -73,6 +79,11 @@ enum Failure {
     FinishedEarly { host: String },
     #[error("timed out waiting for node {host} after stopping the tasks")]
     TimedOut { host: String },
+    #[error(
+        "{slot} is not running, so no other task of its service may stop: repair it, or raise the \
+         service's update parallelism"
+    )]
+    BudgetExhausted { slot: String },
     #[error("task {task} cannot be scheduled: {message}")]
     SuccessorPending { task: String, message: String },
     #[error("task {task} failed on node {host}: {error}")]
@@ -123,10 +134,17 @@ impl Operation {
 
         for volume in &self.volumes {
             let mut volume = volume.clone();
+            if let Some(operation) = &mut volume.operation {
+                operation.awaited_slot = match &step {
+                    Step::AwaitSlot(slot) => slot.clone(),
+                    _ => String::new(),
+                };
+            }
+
             match &step {
                 // In the finalizing phase, every pass stops the tasks that use the current copy.
                 Step::Continue if self.is_finalizing() => finalize(pass, &mut volume),
-                Step::Continue => {}
+                Step::Continue | Step::AwaitSlot(_) => {}
                 Step::Finalize => finalize(pass, &mut volume),
                 Step::Succeed => succeed(pass, &mut volume),
                 Step::Fail(failure) => fail(&mut volume, &failure.to_string(), pass.now),
@@ -281,7 +299,7 @@ impl Operation {
     fn prepare(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) -> Step {
         let awaits_stop = self.has_reached(VolumeStage::AwaitingStop);
         match self.state.kind() {
-            Kind::Backup if awaits_stop => return Step::Finalize,
+            Kind::Backup if awaits_stop => return self.request_stop(pass, wakeup),
             Kind::Backup | Kind::Verify => return Step::Continue,
             Kind::Move
                 if self.state.automatic && !automatic_move::is_needed(pass, &self.volumes) =>
@@ -299,10 +317,37 @@ impl Operation {
             replace::create_successors(pass, volume);
         }
         match self.are_successors_prepared(pass, wakeup) {
-            Ok(true) if awaits_stop => Step::Finalize,
+            Ok(true) if awaits_stop => self.request_stop(pass, wakeup),
             Ok(_) => Step::Continue,
             Err(failure) => Step::Fail(failure),
         }
+    }
+
+    /// Finalizes if the disruption budgets of the running tasks' services allow it. A restore is
+    /// exempt, because it is often the remedy for a service that is already broken.
+    fn request_stop(&self, pass: &Pass<'_>, wakeup: &mut WakeupTime) -> Step {
+        if self.state.kind() == Kind::Restore {
+            return Step::Finalize;
+        }
+
+        let users = self.volumes.iter().flat_map(|volume| replace::current_users(pass, volume));
+        let running = users.filter(|task| task.should_run() && task.state() == TaskState::Running);
+        let service_ids: BTreeSet<_> = running.map(|task| task.service_id().to_owned()).collect();
+
+        for service in service_ids.iter().filter_map(|id| pass.service(id)) {
+            let is_affected = |task: &Task| {
+                mounted_names(service, task).any(|name| self.volumes.iter().any(|v| v.name() == name))
+            };
+            match disruption::request(pass, service, is_affected) {
+                Permission::Granted => {}
+                Permission::Denied(slot) => return Step::Fail(Failure::BudgetExhausted { slot }),
+                Permission::Wait(slot) => {
+                    wakeup.request_at(pass.now + BUDGET_RECHECK_INTERVAL);
+                    return Step::AwaitSlot(slot);
+                }
+            }
+        }
+        Step::Finalize
     }
 
     /// Returns whether the tasks for the new copy wait only for the commit. Fails if a move would

@@ -41,7 +41,7 @@ fn oldest_first<'t>(pass: &Pass<'_>, tasks: impl Iterator<Item = &'t Task>) -> V
 }
 
 /// Shuts down the task, and replaces it unless its slot has another live task.
-pub(super) fn restart(pass: &mut Pass<'_>, task: &Task, reason: &str) {
+pub(crate) fn restart(pass: &mut Pass<'_>, task: &Task, reason: &str) {
     let template = task;
     restart_from(pass, task, template, reason);
 }

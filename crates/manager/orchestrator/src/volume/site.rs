@@ -76,7 +76,7 @@ pub(super) fn move_cause(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) 
     }
 
     let owner = pass.owner_of(first)?;
-    if owner.availability() == NodeAvailability::Drain {
+    if owner.availability() == NodeAvailability::Drain && !owner.is_in_maintenance() {
         return Some(format!("node {} is draining", owner.hostname()));
     }
     if !matches_placement(owner, spec) {
@@ -117,7 +117,7 @@ pub(crate) fn resume_node(
     volumes: &[&Volume],
 ) -> Option<IdBuf<Node>> {
     let owner = common_owner(pass, task, volumes)?;
-    if owner.availability() == NodeAvailability::Active {
+    if owner.availability() == NodeAvailability::Active || owner.is_in_maintenance() {
         return None;
     }
 
@@ -189,6 +189,9 @@ pub(crate) fn describe(pass: &Pass<'_>, volumes: &[&Volume]) -> String {
     match replacing_operation(volume).map(VolumeOperation::kind) {
         Some(VolumeOperationKind::Move) => format!("volume {name} is moving to node {host}"),
         Some(_) => format!("volume {name} is being restored on node {host}"),
+        None if pass.node(node_id).is_some_and(Node::is_in_maintenance) => {
+            format!("volume {name} is on node {host}, which is drained for maintenance")
+        }
         None => format!("volume {name} is on node {host}"),
     }
 }

@@ -83,7 +83,7 @@ impl NodeVolumes {
         super::is_starting(task)
             && claims(service, spec, task.slot)
                 .iter()
-                .any(|claim| claim.is_stateful() && self.contains(&claim.name))
+                .any(|claim| self.contains(&claim.name))
     }
 
     fn contains(&self, name: &str) -> bool {
