@@ -185,6 +185,7 @@ impl Agent {
             create_limit: ConcurrencyLimit::default(),
             remove_limit: ConcurrencyLimit::default(),
         }));
+        volumes.set_trials(executor.trials());
         let host_shutdown = HostShutdown::new(session.clone(), status_queue.clone());
         let gate = host_shutdown.gate.clone();
         let worker = Worker::restore(

@@ -3,7 +3,7 @@
 //!
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
-//!   move; `backup`; `restore`.
+//!   move; `backup`; `restore`; `command`: the shell commands of both.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
 //! - `binding`: the wait of a task for its copies; `predecessor`: its wait for stopping tasks that
@@ -11,6 +11,7 @@
 
 mod backup;
 mod binding;
+mod command;
 mod context;
 mod destination;
 mod inventory;
@@ -36,6 +37,7 @@ pub use self::context::VolumesConfig;
 use self::reconciler::Reconciler;
 pub use self::service::VolumeDataService;
 use crate::session_state::SessionState;
+use crate::tasks::container::Trials;
 
 /// Handle to the managed volumes of this node. Clones share the same state.
 #[derive(Clone)]
@@ -47,6 +49,12 @@ pub struct Volumes {
 impl Volumes {
     pub(crate) fn new(config: VolumesConfig, session: watch::Receiver<SessionState>) -> Self {
         Self { context: Arc::new(Context::new(config)), session }
+    }
+
+    /// Provides the means to run containers on restored data. They depend on this handle, so they
+    /// cannot be part of its configuration.
+    pub(crate) fn set_trials(&self, trials: Trials) {
+        self.context.trials.get_or_init(|| trials);
     }
 
     /// Executes the assignments and sends reports until canceled.

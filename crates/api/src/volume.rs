@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use crate::generated::{
-    BackupConsistency, Node, NodeAvailability, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
-    VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
+    Backup, BackupConsistency, Node, NodeAvailability, RetainedCopy, Volume, VolumeAssignment,
+    VolumeBinding, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
+use crate::size::format_decimal;
 use crate::time::UnixTime;
 
 /// Maximum number of entries in `Node.volumes`.
@@ -130,6 +131,20 @@ impl VolumeOperationKind {
     /// Returns whether a successful operation replaces the current copy.
     pub fn creates_generation(self) -> bool {
         matches!(self, Self::Move | Self::Restore)
+    }
+}
+
+impl Backup {
+    /// Describes the loss of size if the backup is much smaller than the last regular one.
+    pub fn describe_shrink(&self) -> Option<String> {
+        if self.shrunk_from_bytes == 0 {
+            return None;
+        }
+
+        let id = crate::id::short(&self.id);
+        let before = format_decimal(self.shrunk_from_bytes);
+        let after = format_decimal(self.size_bytes);
+        Some(format!("backup {id} shrank from {before} to {after}"))
     }
 }
 

@@ -7,6 +7,6 @@ pub mod inspect;
 pub mod problems;
 pub mod progress;
 pub mod task_list;
-pub mod usage;
 pub mod unprotected_data;
+pub mod usage;
 pub mod volume_progress;

@@ -67,7 +67,7 @@ fn restores_a_point_in_time(fixture: &Fixture) {
     assert_eq!(restored.unwrap(), "second\n");
     let error = cluster.ctl("m1", &["volume", "restore", "db", "--to", "latest"]).failure();
     assert!(error.contains("use --force"), "{error}");
-    fixture.ctl(&format!("volume restore db --at {between}"));
+    fixture.ctl(&format!("volume restore --yes db --at {between}"));
     assert_eq!(exec(cluster, "db", "cat /data/file"), "first");
 }
 
@@ -102,7 +102,7 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     let before = exec(cluster, "safe", "echo newer > /data/file; hostname");
 
     fixture.create_target("wrong", &fixture.path("target"), "incorrect");
-    assert_fails(cluster, "volume restore safe --target wrong", "password");
+    assert_fails(cluster, "volume restore --yes safe --target wrong", "password");
     assert_fails(cluster, "volume backup safe --target wrong", "password");
     fixture.create_target("gone", &fixture.path("unmounted"), "correct");
     assert_fails(cluster, "volume backup safe --target gone", "unmounted");
@@ -111,7 +111,7 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
         dd if=/dev/zero of=$pack bs=64 seek=100 count=1 conv=notrunc; done";
     super::run_in(Path::new(&fixture.path("target/volumes/safe/data")), corrupt);
     assert_fails(cluster, "volume verify safe --target disk", "corrupt");
-    assert_fails(cluster, "volume restore safe --target disk", "corrupt");
+    assert_fails(cluster, "volume restore --yes safe --target disk", "corrupt");
     assert_eq!(exec(cluster, "safe", "cat /data/file; hostname"), format!("newer\n{before}"));
 }
 

@@ -19,6 +19,7 @@ mod restart;
 mod spec;
 mod start;
 mod static_address;
+mod trial;
 mod userns;
 mod volumes;
 
@@ -63,6 +64,7 @@ pub use self::docker_sockets::DockerSockets;
 use self::create::CreateError;
 pub use self::error::SpecError;
 use self::observe::Observer;
+pub use self::trial::{Trial, TrialEnd, Trials};
 
 /// Creates the task controllers of this node.
 pub struct NodeExecutor(Arc<NodeContext>);
@@ -124,21 +126,7 @@ impl Executor for NodeExecutor {
     }
 
     fn controller(&self, task: &Task) -> Arc<dyn Controller> {
-        let host_ports = task.status.as_ref().map(|status| status.host_ports.clone());
-        let has_post_start = task.container().is_some_and(|spec| !spec.post_start.is_empty());
-
-        Arc::new(ContainerController {
-            node: self.0.clone(),
-            task: task.clone(),
-            create_lock: Arc::default(),
-            networks: Mutex::new(desired_networks(task)),
-            host_ports: Mutex::new(host_ports.unwrap_or_default()),
-            progress: watch::Sender::default(),
-            awaiting_volumes: AtomicBool::default(),
-            post_start_pending: has_post_start.into(),
-            created_volumes: Mutex::default(),
-            observer: Mutex::new(Observer::resume(task)),
-        })
+        Arc::new(ContainerController::new(self.0.clone(), task))
     }
 }
 
@@ -170,6 +158,26 @@ struct ContainerController {
     /// Names of the volumes that did not exist and were created empty for this task.
     created_volumes: Mutex<BTreeSet<String>>,
     observer: Mutex<Observer>,
+}
+
+impl ContainerController {
+    fn new(node: Arc<NodeContext>, task: &Task) -> Self {
+        let host_ports = task.status.as_ref().map(|status| status.host_ports.clone());
+        let has_post_start = task.container().is_some_and(|spec| !spec.post_start.is_empty());
+
+        Self {
+            node,
+            task: task.clone(),
+            create_lock: Arc::default(),
+            networks: Mutex::new(desired_networks(task)),
+            host_ports: Mutex::new(host_ports.unwrap_or_default()),
+            progress: watch::Sender::default(),
+            awaiting_volumes: AtomicBool::default(),
+            post_start_pending: has_post_start.into(),
+            created_volumes: Mutex::default(),
+            observer: Mutex::new(Observer::resume(task)),
+        }
+    }
 }
 
 impl Controller for ContainerController {

@@ -8,11 +8,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use swarm_api::{BackupConsistency, BackupRetention, VolumeStage};
 use swarm_engine::volume::ScratchDir;
-use swarm_engine::{ContainerState, EngineError, ExecResult, ExecSpec, MountKind};
-use swarm_volume::job::{Job, JobError, Repository, Retention};
+use swarm_engine::{ContainerState, ExecSpec, MountKind};
+use swarm_volume::job::{ErrorKind, Expected, Job, JobError, Repository, Retention};
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
+use super::command::{self, CommandError};
 use super::context::RepositoryAccess;
 use super::operation::{Operation, failure, ignore_progress};
 use super::plan::current_copy;
@@ -22,25 +23,8 @@ use super::repository::to_backup;
 const DUMP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum captured output of the `before` command, in bytes.
 const MAX_OUTPUT_LEN: usize = 1 << 20;
-/// Bytes at the end of the captured output that are included in an error.
-const OUTPUT_TAIL_LEN: usize = 400;
 /// Maximum time for which containers are paused.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Failure of the `before` command. `output` is the end of its output, as a single line.
-#[derive(Debug, thiserror::Error)]
-enum DumpError {
-    #[error("{}", .0.short_message())]
-    Exec(Box<EngineError>),
-    #[error("timed out after {DUMP_TIMEOUT:?}{}", as_suffix(output))]
-    TimedOut { output: String },
-    #[error("exit code {code}{}", as_suffix(output))]
-    Failed { code: i32, output: String },
-}
-
-fn as_suffix(output: &str) -> String {
-    if output.is_empty() { String::new() } else { format!(": {output}") }
-}
 
 /// Failure to apply the retention policy. It does not fail the backup.
 #[derive(Debug, thiserror::Error)]
@@ -52,13 +36,18 @@ struct PruneError(#[from] JobError);
 /// operation, so that pruning does not delay their restart.
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let source = operation.current_data_dir().await?;
-    let (repository, mut access) = operation.open_repository().await?;
-    operation.run_without_progress(&Job::Prepare { repository: repository.clone() }).await?;
+    let (mut repository, mut access) = operation.open_repository().await?;
+    if operation.spec.new_repository {
+        repository.expected = Expected::Nothing;
+    }
+    prepare_repository(operation, repository.clone()).await?;
 
     let (consistency, clone) = make_consistent(operation, &source).await?;
     let job = Job::Backup {
         repository: repository.clone(),
+        origin: clone.is_some().then(|| source.clone()),
         source: clone.as_ref().map_or(source, ScratchDir::path),
+        accept_shrink: operation.spec.accept_shrink,
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };
@@ -86,6 +75,17 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
 
     operation.report_stage(VolumeStage::Finished);
     Ok(follow_up)
+}
+
+/// Opens or creates the repository, before any task is disturbed.
+async fn prepare_repository(operation: &Operation, repository: Repository) -> Result<(), JobError> {
+    match operation.run_without_progress(&Job::Prepare { repository }).await {
+        Err(error) if error.kind == ErrorKind::NotFound => Err(failure(format!(
+            "{error}; to start over, run 'swarmctl volume backup --new-repository {}'",
+            operation.name()
+        ))),
+        result => result,
+    }
 }
 
 /// Holds the repository until `prune` ends, and leaves its error for the next backup to report.
@@ -133,7 +133,7 @@ async fn make_consistent(
 }
 
 /// Returns the running task container for the `before` command. If several use the volume, prefers
-/// one whose mount declares the command, and then one that can write.
+/// one of the service that declares the command, and then one that can write.
 fn dump_container(operation: &Operation) -> Option<ContainerState> {
     let name = operation.name();
     let copy = current_copy(&operation.volume);
@@ -152,12 +152,13 @@ struct DumpRank {
 
 /// Ranks a container by its best mount of the volume.
 fn dump_rank(operation: &Operation, container: &ContainerState) -> Option<DumpRank> {
+    let declares_command = container.name.starts_with(&format!("{}.", operation.spec.service));
+
     let mut best = None;
     for mount in &container.spec().mounts {
-        if let MountKind::Volume { name, labels, read_only, .. } = &mount.kind
+        if let MountKind::Volume { name, read_only, .. } = &mount.kind
             && name == operation.name()
         {
-            let declares_command = labels.values().any(|value| *value == operation.spec.before);
             best = best.max(Some(DumpRank { declares_command, is_writable: !read_only }));
         }
     }
@@ -165,37 +166,22 @@ fn dump_rank(operation: &Operation, container: &ContainerState) -> Option<DumpRa
 }
 
 async fn dump(operation: &Operation, container: &ContainerState) -> Result<(), JobError> {
-    let cmd = vec!["/bin/sh".to_owned(), "-c".to_owned(), operation.spec.before.clone()];
     let spec = ExecSpec {
-        cmd,
+        cmd: command::shell_args(&operation.spec.before),
         timeout: Some(DUMP_TIMEOUT),
         max_output: MAX_OUTPUT_LEN,
         ..ExecSpec::default()
     };
     let result = match operation.context.engine.exec(&container.id, spec).await {
-        Ok(result) => dump_outcome(&result),
-        Err(error) => Err(DumpError::Exec(Box::new(error))),
+        Ok(result) if result.timed_out => {
+            Err(CommandError::timed_out(DUMP_TIMEOUT, &result.output))
+        }
+        Ok(result) => command::check_exit(result.code, &result.output),
+        Err(error) => Err(CommandError::Start(error.short_message())),
     };
 
     let task = &container.name;
     result.map_err(|reason| failure(format!("pre-backup command failed in task {task}: {reason}")))
-}
-
-/// Returns an error with the exit status and the end of the output if the command failed.
-fn dump_outcome(result: &ExecResult) -> Result<(), DumpError> {
-    if result.code == 0 && !result.timed_out {
-        return Ok(());
-    }
-
-    let output = result.output.trim_ascii();
-    let tail = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
-    let output = swarm_api::sanitize::escape_single_line(&tail).into_owned();
-
-    if result.timed_out {
-        Err(DumpError::TimedOut { output })
-    } else {
-        Err(DumpError::Failed { code: result.code, output })
-    }
 }
 
 /// Clones the volume while its containers are paused. Returns `None` if the filesystem has no
@@ -236,19 +222,5 @@ fn prune(
     async move {
         Worker::start(&program, &job).await?.wait(ignore_progress).await?;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dump_error_includes_end_of_output() {
-        let output = format!("{}\nrole does not exist\n", "x".repeat(5000)).into_bytes();
-        let error = dump_outcome(&ExecResult { code: 2, output, timed_out: false }).unwrap_err();
-        let error = error.to_string();
-        assert!(error.starts_with("exit code 2: ") && error.ends_with("role does not exist"));
-        assert!(error.len() < 2 * OUTPUT_TAIL_LEN && !error.contains('\n'), "{error}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use swarm_api::id::IdBuf;
@@ -13,6 +13,7 @@ use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watc
 
 use super::report::Reports;
 use crate::assignment::Assignments;
+use crate::tasks::container::Trials;
 
 /// Maximum number of incoming moves that copy their initial data concurrently.
 const MAX_TRANSFERS: usize = 4;
@@ -57,6 +58,8 @@ pub struct Context {
     pub operation_ended: watch::Sender<()>,
     /// Notified when a task does not find its copy, which may have been deleted from the disk.
     pub rescan: Notify,
+    /// Set before the operations start.
+    pub trials: OnceLock<Trials>,
     pub transfer_permits: Semaphore,
     backup_permits: Arc<Semaphore>,
     /// Locks by repository URL.
@@ -76,6 +79,7 @@ impl Context {
             errors: watch::Sender::default(),
             operation_ended: watch::Sender::default(),
             rescan: Notify::new(),
+            trials: OnceLock::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),

@@ -225,9 +225,7 @@ impl Planner<'_> {
         }
 
         for volume in self.volumes.values() {
-            for copy in
-                volume.retained.iter().filter(|copy| copy.node_id() == self.node_id)
-            {
+            for copy in volume.retained.iter().filter(|copy| copy.node_id() == self.node_id) {
                 let id = CopyId { volume_id: volume.id.clone(), generation: copy.generation };
                 if self.is_current(volume, &id) {
                     continue;

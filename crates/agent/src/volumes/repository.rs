@@ -1,12 +1,18 @@
 //! Conversions between the backup types of the API and those of `swarmd-volume`.
 
-use swarm_api::{Backup, BackupConsistency, BackupRepository, time};
+use swarm_api::{Backup, BackupConsistency, BackupRepository, KnownBackups, time};
 use swarm_spec::backup::{self, InvalidUrl, Location};
-use swarm_volume::job::{Bucket, Repository, Snapshot, Storage};
+use swarm_volume::job::{Bucket, Expected, Repository, Snapshot, Storage};
 
 /// Converts a repository for use in a job.
 pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, InvalidUrl> {
-    let BackupRepository { url, path, region, ca_pem, credentials } = repository.clone();
+    let expected = match repository.known_backups() {
+        KnownBackups::None => Expected::Nothing,
+        KnownBackups::InTarget => Expected::NonEmptyTarget,
+        KnownBackups::InRepository => Expected::Repository,
+    };
+
+    let BackupRepository { url, path, region, ca_pem, credentials, .. } = repository.clone();
     let credentials = credentials.unwrap_or_default();
     let storage = match Location::parse(&backup::repository_url(&url, &path))? {
         Location::Directory(_) => Storage::Directory { target: url.into(), path: path.into() },
@@ -20,7 +26,7 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
             secret_access_key: credentials.secret_access_key,
         }),
     };
-    Ok(Repository { storage, password: credentials.password })
+    Ok(Repository { storage, password: credentials.password, expected })
 }
 
 /// Converts a snapshot to its API representation.
@@ -32,5 +38,6 @@ pub fn to_backup(snapshot: Snapshot) -> Backup {
         added_bytes: snapshot.added_bytes,
         consistency: BackupConsistency::from_name(&snapshot.consistency).into(),
         hostname: snapshot.hostname,
+        shrunk_from_bytes: snapshot.shrunk_from_bytes.unwrap_or_default(),
     }
 }

@@ -1,14 +1,24 @@
 //! Restores of a backup: into a new generation of the volume, or into a temporary directory to
-//! verify it.
+//! verify it. In both cases, the policy's restore command loads a dump before any task sees it.
 
-use std::path::PathBuf;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use swarm_api::VolumeStage;
+use swarm_api::{BackupConsistency, Task, VolumeStage};
 use swarm_volume::job::{Job, JobError};
+use tokio::time::timeout;
 
+use super::command;
 use super::operation::{Operation, failure, min_free_bytes};
 use super::plan::current_copy;
 use super::repository::to_backup;
+use crate::tasks::container::{Trial, TrialEnd};
+
+/// Time for the managers to assign a task of the policy's service to this node.
+const TASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for the restore command, and for the service to become healthy.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// Restores into a staged copy. The current copy is not modified.
 pub async fn restore(operation: &Operation) -> Result<(), JobError> {
@@ -16,7 +26,7 @@ pub async fn restore(operation: &Operation) -> Result<(), JobError> {
         operation.check_replaceable().await?;
         // An interrupted restore cannot be resumed.
         operation.delete_new_copy().await?;
-        restore_into(operation, operation.open_new_copy().await?.data_dir).await?;
+        restore_into(operation, &operation.open_new_copy().await?.data_dir).await?;
         operation.seal_new_copy().await?;
     }
 
@@ -38,16 +48,97 @@ pub async fn restore(operation: &Operation) -> Result<(), JobError> {
 /// Restores into a temporary directory, which is then deleted.
 pub async fn verify(operation: &Operation) -> Result<(), JobError> {
     let scratch = operation.context.engine.volumes().scratch_dir().await.map_err(failure)?;
-    restore_into(operation, scratch.path()).await?;
+    restore_into(operation, &scratch.path()).await?;
+    if operation.spec.check_health {
+        check_health(operation, &scratch.path()).await?;
+    }
+
     operation.report_stage(VolumeStage::Finished);
     Ok(())
 }
 
-async fn restore_into(operation: &Operation, destination: PathBuf) -> Result<(), JobError> {
-    let (repository, _access) = operation.open_repository().await?;
+async fn restore_into(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+    let (repository, access) = operation.open_repository().await?;
     let snapshot = Some(operation.spec.backup_id.clone()).filter(|id| !id.is_empty());
-    let min_free_bytes = min_free_bytes(&destination).await?;
-    let job = Job::Restore { repository, snapshot, destination, min_free_bytes };
-    operation.report_backup(to_backup(operation.run_snapshot_job(&job).await?));
+    let min_free_bytes = min_free_bytes(dir).await?;
+    let job = Job::Restore { repository, snapshot, destination: dir.to_owned(), min_free_bytes };
+
+    let backup = to_backup(operation.run_snapshot_job(&job).await?);
+    let is_dump = backup.consistency() == BackupConsistency::Dump;
+    operation.report_backup(backup);
+    drop(access);
+
+    // The other kinds of backups have consistent files, and at most an outdated dump.
+    if is_dump && !operation.spec.restore_command.is_empty() {
+        load_dump(operation, dir).await?;
+    }
     Ok(())
+}
+
+async fn load_dump(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+    let args = command::shell_args(&operation.spec.restore_command);
+    let result = match run_trial(operation, dir, Some(args)).await? {
+        TrialEnd::Exited { code, output } => command::check_exit(code, &output),
+        TrialEnd::Healthy | TrialEnd::Unhealthy { .. } | TrialEnd::NoHealthCheck => {
+            return Err(failure("the restore command did not exit"));
+        }
+    };
+    result.map_err(|reason| failure(format!("restore command failed: {reason}")))?;
+
+    operation.context.engine.volumes().sync().await.map_err(failure)
+}
+
+/// Starts the service on the data in `dir`, and fails unless it becomes healthy.
+async fn check_health(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+    let service = &operation.spec.service;
+    let problem = match run_trial(operation, dir, None).await? {
+        TrialEnd::Healthy => return Ok(()),
+        TrialEnd::NoHealthCheck => "has no health check to verify the restored data".to_owned(),
+        TrialEnd::Unhealthy { reason } => format!("is unhealthy on the restored data: {reason}"),
+        TrialEnd::Exited { code, output } => {
+            format!("exited with code {code} on the restored data: {}", command::tail(&output))
+        }
+    };
+    Err(failure(format!("service {service} {problem}")))
+}
+
+/// Runs `args`, or else the service's own command, with `dir` in place of the volume.
+async fn run_trial(
+    operation: &Operation,
+    dir: &Path,
+    args: Option<Vec<String>>,
+) -> Result<TrialEnd, JobError> {
+    let service = &operation.spec.service;
+    let Ok(Some(task)) = timeout(TASK_TIMEOUT, wait_for_task(operation)).await else {
+        return Err(failure(format!(
+            "service {service} has no task on this node whose image could use the restored data: \
+             check that it has a replica that can run"
+        )));
+    };
+
+    let trials = operation.context.trials.get().ok_or_else(|| failure("the agent is starting"))?;
+    let trial = Trial { task, volume: operation.name().to_owned(), dir: dir.to_owned(), args };
+    match timeout(TRIAL_TIMEOUT, trials.run(trial)).await {
+        Ok(Ok(end)) => Ok(end),
+        Ok(Err(error)) => Err(failure(format!("failed to run service {service}: {error}"))),
+        Err(_) => Err(failure(format!("service {service} timed out on the restored data"))),
+    }
+}
+
+/// Returns a task of the policy's service that is bound to the volume. For a restore, that is
+/// usually the one that waits for the new copy.
+async fn wait_for_task(operation: &Operation) -> Option<Arc<Task>> {
+    let mut assignments = operation.context.assignments.clone();
+    loop {
+        let live = operation.context.live_assignments().unwrap_or_default();
+        let candidates = live.tasks.values().filter(|task| {
+            task.should_run()
+                && task.service_name() == operation.spec.service
+                && task.volumes.iter().any(|binding| binding.volume_id == operation.volume.id)
+        });
+        if let Some(task) = candidates.max_by_key(|task| task.spec_version) {
+            return Some(task.clone());
+        }
+        assignments.changed().await.ok()?;
+    }
 }

@@ -8,10 +8,12 @@
 //! - `repository`, `key`, `cipher` and `lock`: opening, creating and locking a repository.
 //! - `source` and `node`: reading a volume. `tree` and `blob`: reading a snapshot. `writer`:
 //!   writing a volume.
+//! - `change_time`: recognizing unchanged files. `shrink`: recognizing suspiciously small backups.
 //! - `create`, `forget`, `restore` and `snapshot`: the jobs.
 
 mod backend;
 mod blob;
+mod change_time;
 mod cipher;
 mod create;
 mod error;
@@ -22,6 +24,7 @@ mod node;
 mod progress;
 mod repository;
 mod restore;
+mod shrink;
 mod snapshot;
 mod source;
 mod store;
@@ -30,7 +33,7 @@ mod writer;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
-pub use create::create;
+pub use create::{CreateOptions, create};
 pub use forget::forget;
 pub use repository::prepare;
 pub use restore::restore;

@@ -21,7 +21,7 @@ mod reflink;
 mod root;
 mod sender;
 mod source;
-mod stamp;
+pub(crate) mod stamp;
 mod stream;
 mod walk;
 

@@ -29,15 +29,20 @@ pub enum Job {
     /// Clones `source` into the empty directory `destination` with reflinks. Fails with
     /// [`ErrorKind::Unsupported`] if the filesystem has none.
     Reflink { source: PathBuf, destination: PathBuf },
-    /// Opens the repository, and creates it if it does not exist.
+    /// Opens the repository, and creates it if it does not exist and is not [`Expected`] to.
     Prepare { repository: Repository },
     /// Creates a snapshot of `source` in an existing repository.
     Backup {
         repository: Repository,
         source: PathBuf,
+        /// The directory of which `source` is a [`Job::Reflink`] clone. Only its metadata is read,
+        /// to recognize unchanged files.
+        origin: Option<PathBuf>,
         hostname: String,
         /// Stored as the tag `consistency=VALUE`.
         consistency: String,
+        /// Whether the snapshot is regular even if it is much smaller than the previous one.
+        accept_shrink: bool,
     },
     /// Deletes the snapshots that `retention` does not keep, and the data that only they use.
     Forget { repository: Repository, retention: Retention },
@@ -58,13 +63,17 @@ pub enum Job {
 impl Job {
     /// Returns the location of the job's repository, if it has one.
     pub(crate) fn storage_mut(&mut self) -> Option<&mut Storage> {
+        self.repository_mut().map(|repository| &mut repository.storage)
+    }
+
+    pub(crate) fn repository_mut(&mut self) -> Option<&mut Repository> {
         match self {
             Self::Send { .. } | Self::Receive { .. } | Self::Reflink { .. } => None,
             Self::Prepare { repository }
             | Self::Backup { repository, .. }
             | Self::Forget { repository, .. }
             | Self::List { repository }
-            | Self::Restore { repository, .. } => Some(&mut repository.storage),
+            | Self::Restore { repository, .. } => Some(repository),
         }
     }
 }
@@ -74,6 +83,17 @@ impl Job {
 pub struct Repository {
     pub storage: Storage,
     pub password: String,
+    pub expected: Expected,
+}
+
+/// The parts that must already exist. A job fails with [`ErrorKind::NotFound`] instead of creating
+/// them, because a directory target is then probably an empty mount point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    Nothing,
+    /// Any file in the directory of the target.
+    NonEmptyTarget,
+    Repository,
 }
 
 impl std::fmt::Debug for Repository {
@@ -133,6 +153,8 @@ pub struct Snapshot {
     pub hostname: String,
     /// Empty if the snapshot has no consistency tag.
     pub consistency: String,
+    /// If the snapshot is much smaller than the last regular one, the size of that one.
+    pub shrunk_from_bytes: Option<u64>,
 }
 
 /// Instruction for a running job.

@@ -11,10 +11,11 @@ use swarm_confine::{self as confine, Confinement, Directory};
 use crate::backup;
 use crate::control::Control;
 use crate::copy;
-use crate::job::{ErrorKind, Event, Job, JobError, Snapshot, Storage};
+use crate::job::{ErrorKind, Event, Expected, Job, JobError, Snapshot, Storage};
 
 /// Paths after confinement. Snapshots record the path of their source, so that one must not change.
 const SOURCE_DIR: &str = "/data";
+const ORIGIN_DIR: &str = "/origin";
 const DESTINATION_DIR: &str = "/destination";
 const REPOSITORY_DIR: &str = "/repository";
 
@@ -106,7 +107,9 @@ fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {
 fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     let creates = matches!(job, Job::Prepare { .. });
     let lists = matches!(job, Job::List { .. });
-    let Some(Storage::Directory { target, path }) = job.storage_mut() else { return Ok(true) };
+    let Some(repository) = job.repository_mut() else { return Ok(true) };
+    let expected = repository.expected;
+    let Storage::Directory { target, path } = &mut repository.storage else { return Ok(true) };
     let dir = target.join(&*path);
 
     let unreachable = |error: io::Error| {
@@ -114,13 +117,27 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     };
     // The target is never created, because it is usually on a filesystem that must be mounted
     // first.
-    target.read_dir().map_err(unreachable)?;
-    let exists = match confine::open_beneath(target, path, creates) {
+    let is_empty = target.read_dir().map_err(unreachable)?.next().is_none();
+    let is_lost = |exists: bool| match expected {
+        Expected::Nothing => false,
+        Expected::NonEmptyTarget => is_empty,
+        Expected::Repository => !exists,
+    };
+
+    let exists = match confine::open_beneath(target, path, creates && !is_lost(false)) {
         Ok(_) => true,
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => return Err(unreachable(error)),
     };
 
+    if is_lost(exists) {
+        let message = format!(
+            "the earlier backups in {} are missing: check that its filesystem is mounted on this \
+             node",
+            target.display()
+        );
+        return Err(JobError::new(ErrorKind::NotFound, message));
+    }
     if !exists && !lists {
         return Err(JobError::new(ErrorKind::NotFound, format!("no backups in {}", dir.display())));
     }
@@ -135,6 +152,9 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
     if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::Backup { source, .. } = job
     {
         directories.push(relocate_path(source, SOURCE_DIR, false));
+    }
+    if let Job::Backup { origin: Some(origin), .. } = job {
+        directories.push(relocate_path(origin, ORIGIN_DIR, false));
     }
     if let Job::Receive { destination, .. }
     | Job::Reflink { destination, .. }
@@ -171,8 +191,9 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
         }
 
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
-        Job::Backup { repository, source, hostname, consistency } => {
-            Ok(vec![backup::create(&repository, &source, hostname, &consistency, control)?])
+        Job::Backup { repository, source, origin, hostname, consistency, accept_shrink } => {
+            let options = backup::CreateOptions { origin, hostname, consistency, accept_shrink };
+            Ok(vec![backup::create(&repository, &source, options, control)?])
         }
         Job::Forget { repository, retention } => {
             backup::forget(&repository, retention).map(|()| Vec::new())

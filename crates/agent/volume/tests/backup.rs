@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
-use swarm_volume::job::{ErrorKind, Job, JobError, Repository, Retention, Snapshot, Storage};
+use swarm_volume::job::{
+    ErrorKind, Expected, Job, JobError, Repository, Retention, Snapshot, Storage,
+};
 use swarm_volume::worker::Worker;
 use tempfile::TempDir;
 
@@ -30,7 +32,16 @@ impl Fixture {
         fs::create_dir(&source).unwrap();
         fs::create_dir(&target).unwrap();
         let storage = Storage::Directory { target: target.clone(), path: "repo".into() };
-        Self { dir, source, target, repository: Repository { storage, password: "secret".into() } }
+        Self {
+            dir,
+            source,
+            target,
+            repository: Repository {
+                storage,
+                password: "secret".into(),
+                expected: Expected::Nothing,
+            },
+        }
     }
 
     async fn prepare(&self) -> Result<(), JobError> {
@@ -38,9 +49,18 @@ impl Fixture {
     }
 
     async fn backup(&self) -> Result<Snapshot, JobError> {
-        let (repository, source) = (self.repository.clone(), self.source.clone());
-        let job =
-            Job::Backup { repository, source, hostname: "n1".into(), consistency: "stop".into() };
+        self.backup_accepting(false).await
+    }
+
+    async fn backup_accepting(&self, accept_shrink: bool) -> Result<Snapshot, JobError> {
+        let job = Job::Backup {
+            repository: self.repository.clone(),
+            source: self.source.clone(),
+            origin: None,
+            hostname: "n1".into(),
+            consistency: "stop".into(),
+            accept_shrink,
+        };
         Ok(run(job).await?.remove(0))
     }
 
@@ -246,4 +266,43 @@ async fn symlink_in_the_target_does_not_lead_to_a_host_directory() {
     assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Unreachable);
     assert_eq!(fixture.list().await.unwrap_err().kind, ErrorKind::Unreachable);
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn shrunk_backup_displaces_nothing_until_it_is_accepted() {
+    let fixture = Fixture::new();
+    let path = fixture.source.join("dump");
+    fs::write(&path, random(0, 100_000)).unwrap();
+    fixture.prepare().await.unwrap();
+    let complete = fixture.backup().await.unwrap();
+
+    fs::write(&path, "truncated").unwrap();
+    for _ in 0..2 {
+        let shrunk = fixture.backup().await.unwrap();
+        assert_eq!(shrunk.shrunk_from_bytes, Some(100_000));
+        fixture.forget(1).await.unwrap();
+        assert_eq!(fixture.list().await.unwrap(), [complete.clone(), shrunk]);
+    }
+
+    let accepted = fixture.backup_accepting(true).await.unwrap();
+    fixture.forget(1).await.unwrap();
+    assert_eq!(fixture.list().await.unwrap(), [accepted]);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn empty_mount_point_does_not_get_a_new_repository() {
+    let mut fixture = Fixture::new();
+    for expected in [Expected::NonEmptyTarget, Expected::Repository] {
+        fixture.repository.expected = expected;
+        assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::NotFound);
+        assert_eq!(fixture.list().await.unwrap_err().kind, ErrorKind::NotFound);
+        assert_eq!(fs::read_dir(&fixture.target).unwrap().count(), 0);
+    }
+
+    fs::create_dir(fixture.target.join("other")).unwrap();
+    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::NotFound);
+    fixture.repository.expected = Expected::NonEmptyTarget;
+    fixture.prepare().await.unwrap();
 }

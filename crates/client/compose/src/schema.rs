@@ -140,6 +140,14 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "a shell command that runs in the container and writes a dump into the volume",
     ),
     supported_with_note(
+        "volumes.*.x-backup.restore",
+        "a shell command that loads the dump into the restored volume, in a temporary container",
+    ),
+    supported_with_note(
+        "volumes.*.x-backup.healthcheck",
+        "whether verifications start the service on the restored data and run its health check",
+    ),
+    supported_with_note(
         "volumes.*.x-backup.verify",
         "a cron expression or `off`; by default, scheduled backups are verified weekly",
     ),

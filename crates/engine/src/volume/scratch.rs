@@ -52,6 +52,15 @@ impl VolumeStore {
         created.await?.map_err(EngineError::io("create temporary directory"))
     }
 
+    /// Writes all cached data on the filesystem of the volumes to disk.
+    pub async fn sync(&self) -> Result<(), EngineError> {
+        let root = self.root.clone();
+        let synced = spawn_blocking(move || -> io::Result<()> {
+            Ok(rustix::fs::syncfs(std::fs::File::open(root)?)?)
+        });
+        synced.await?.map_err(EngineError::io("sync volumes"))
+    }
+
     /// Returns whether the filesystem of the volumes can clone files.
     pub async fn supports_reflinks(&self) -> bool {
         let root = self.root.clone();

@@ -45,6 +45,12 @@ const BACKUP_FAILED: Kind = Kind::new(
     "The last backup of a volume, or its verification, failed.",
 )
 .notifies(EventType::BackupFailed);
+const BACKUP_SHRUNK: Kind = Kind::new(
+    "backup-shrunk",
+    Severity::Error,
+    "The last backup of a volume is less than half the size of the last regular one.",
+)
+.notifies(EventType::BackupFailed);
 const BACKUP_OVERDUE: Kind = Kind::new(
     "backup-overdue",
     Severity::Warning,
@@ -60,7 +66,7 @@ pub(crate) struct VolumeBackups;
 
 impl Check<View> for VolumeBackups {
     fn kinds(&self) -> &'static [Kind] {
-        &[BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_RETENTION_FAILED]
+        &[BACKUP_FAILED, BACKUP_SHRUNK, BACKUP_OVERDUE, BACKUP_RETENTION_FAILED]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
@@ -70,6 +76,18 @@ impl Check<View> for VolumeBackups {
 
             let verifications = health::of_verifications(volume, now);
             check_operation(volume, VolumeOperationKind::Verify, verifications, report);
+
+            if let Some(cause) = health::shrunk_backup(volume) {
+                let remedy = format!(
+                    "check the data; if it is complete, run 'swarmctl volume backup \
+                     --accept-shrink {}'",
+                    volume.name()
+                );
+                let last = volume.backup.as_ref().and_then(|status| status.last.as_ref());
+                report
+                    .add(&BACKUP_SHRUNK, Object::of(volume), cause, remedy)
+                    .occurrence(last.map_or("", |backup| &backup.id));
+            }
 
             if let Some(cause) = health::retention_error(volume) {
                 let remedy = remedy(volume, VolumeOperationKind::Backup);

@@ -65,9 +65,15 @@ impl ProcessClient {
         let source = std::path::absolute(dir)?;
         let hostname = self.hostname.clone();
         let consistency = BackupConsistency::Dump.name().to_owned();
-        let mut snapshots = self
-            .run(repository, |repository| Job::Backup { repository, source, hostname, consistency })
-            .await?;
+        let job = |repository| Job::Backup {
+            repository,
+            source,
+            origin: None,
+            hostname,
+            consistency,
+            accept_shrink: true,
+        };
+        let mut snapshots = self.run(repository, job).await?;
         snapshots.pop().map(to_backup).ok_or(RepositoryError::NoBackup)
     }
 

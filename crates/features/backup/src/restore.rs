@@ -19,6 +19,7 @@ use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
 use crate::BackupReader;
+use crate::volume_backup::DeclaredPolicy;
 use crate::{repository, volume_backup};
 
 /// Number of volumes that no service uses at which an operator's restores can no longer create
@@ -45,18 +46,19 @@ pub async fn restore(
 
     let create_only = !request.to.is_empty() && !request.force;
     let volume = prepare_volume(context, &view, to, create_only)?;
+    check_confirmed(&view, &volume, &request)?;
     let target = volume_backup::select_target(&view, &source, &request.target)?;
     let node = select_node(&view, &volume, &source, &request.node)?;
 
     let backups = repository::read(&**reader, &view, node, &target, &source).await?;
     let at_source = format!("volume {source} in target {target}");
-    let backup_id = &select_backup(&backups, &request).map_err(|e| e.at(&at_source))?.id;
+    let backup = select_backup(&backups, &request).map_err(|e| e.at(&at_source))?;
 
     let now = context.clock.now();
     let operation = VolumeOperation {
         target: target.clone(),
         source_volume: source.clone(),
-        backup_id: backup_id.clone(),
+        backup_id: backup.id.clone(),
         create_only,
         ..operation::new(&id, VolumeOperationKind::Restore, node.id(), now)
     };
@@ -68,11 +70,58 @@ pub async fn restore(
             volume_backup::select_target(tx.view(), &source, &target)?;
             let volume = prepare_volume(context, tx.view(), to, create_only)?;
             select_node(tx.view(), &volume, &source, &node.id)?;
-            operation::start(tx, volume, operation.clone(), now)
+            check_confirmed(tx.view(), &volume, &request)?;
+
+            let mut operation = operation.clone();
+            if backup.consistency() == BackupConsistency::Dump && !request.files_only {
+                add_restore_command(tx.view(), volume.name(), &request, &mut operation)?;
+            }
+            operation::start(tx, volume, operation, now)
         })
         .await?;
 
     operation::respond(context, &id, to)
+}
+
+/// Rejects a request that would replace available data without the user's confirmation.
+fn check_confirmed(
+    view: &View,
+    volume: &Volume,
+    request: &RestoreVolumeRequest,
+) -> Result<(), ApiError> {
+    let has_data = operation::copy_node(view, volume).is_ok() || !volume.conflicts.is_empty();
+    if has_data && !request.force {
+        return Err(ApiError::Conflict(format!(
+            "volume {} is available on node {}: use --yes to replace its data",
+            volume.name(),
+            volume.hostname
+        )));
+    }
+    Ok(())
+}
+
+/// Sets the command that loads a dump into the volume `name`. Without one, the tasks would start on
+/// files that were copied while in use, so only a restore into a spare volume may omit it.
+fn add_restore_command(
+    view: &View,
+    name: &str,
+    request: &RestoreVolumeRequest,
+    operation: &mut VolumeOperation,
+) -> Result<(), ApiError> {
+    let declared = DeclaredPolicy::of(view, name);
+    if let Some(declared) = declared.filter(|declared| !declared.policy.restore.is_empty()) {
+        declared.service.name().clone_into(&mut operation.service);
+        operation.restore_command = declared.policy.restore;
+        return Ok(());
+    }
+
+    if !request.to.is_empty() && VolumeUsers::new(view).of(name).is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::Conflict(format!(
+        "only the dump in this backup is consistent, and no service has a command that loads it \
+         into volume {name}: deploy the service with x-backup.restore first, or use --files-only"
+    )))
 }
 
 /// Returns the volume to replace or create. Fails if it exists although `create_only` is set, is
@@ -208,6 +257,11 @@ fn select_backup<'b>(
     if let Some(newest) = matches.next() {
         if !prefix.is_empty() && matches.next().is_some() {
             return Err(ApiError::Invalid(format!("backup ID {prefix} is ambiguous")));
+        }
+        if let Some(shrink) = newest.describe_shrink().filter(|_| prefix.is_empty()) {
+            return Err(ApiError::Conflict(format!(
+                "{shrink}: select it or an earlier one with --backup"
+            )));
         }
         return Ok(newest);
     }

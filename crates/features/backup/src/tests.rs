@@ -75,8 +75,12 @@ async fn backup_follows_the_policy_and_preempts_a_scheduled_verification() {
     assert_eq!(operation.retention.unwrap().last, 3);
     assert!(volume.backup.unwrap().next_verify_at.is_some());
     cancel(&context, "data").await.unwrap();
-    let request =
-        BackupVolumeRequest { volume: "data".into(), target: "other".into(), before: "x".into() };
+    let request = BackupVolumeRequest {
+        volume: "data".into(),
+        target: "other".into(),
+        before: "x".into(),
+        ..Default::default()
+    };
     volume_backup::back_up(&context, request).await.unwrap();
     let operation = stored(&context, "data").operation.unwrap();
     assert_eq!((&*operation.before, operation.retention), ("x", None));

@@ -41,6 +41,19 @@ impl<'v> DeclaredPolicy<'v> {
         None
     }
 
+    /// Returns the policy of the volume `name`.
+    pub fn of(view: &'v View, name: &str) -> Option<Self> {
+        Self::find(view, &VolumeUsers::new(view).of(name), name)
+    }
+
+    /// Sets what a verification does with the restored files. The commands run in a temporary
+    /// container of the declaring service, so they need no further authorization.
+    pub fn configure_verification(&self, operation: &mut VolumeOperation) {
+        self.service.name().clone_into(&mut operation.service);
+        operation.restore_command.clone_from(&self.policy.restore);
+        operation.check_health = self.policy.check_health;
+    }
+
     /// Returns the pre-backup command. It can run in a container of any of the volume's `users` or
     /// remaining tasks, so this fails if the author of the policy may not be allowed to run
     /// commands in one of them.
@@ -113,9 +126,12 @@ pub async fn back_up(
             let mut operation = operation::new(&id, VolumeOperationKind::Backup, node.id(), now);
             operation.target = select_target(&view, volume.name(), &request.target)?;
             operation.before.clone_from(&request.before);
+            operation.accept_shrink = request.accept_shrink;
+            operation.new_repository = request.new_repository;
 
             let users = VolumeUsers::new(&view).of(volume.name());
             if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
+                declared.service.name().clone_into(&mut operation.service);
                 if operation.before.is_empty() {
                     operation.before = declared.command(&view, &volume, &users)?;
                 }
@@ -143,11 +159,14 @@ pub async fn verify(
         .write_idempotent(|tx| {
             let volume = lookup::managed(context, tx.view(), &request.volume)?;
             let node = operation::copy_node(tx.view(), &volume)?;
-            let operation = VolumeOperation {
+            let mut operation = VolumeOperation {
                 target: select_target(tx.view(), volume.name(), &request.target)?,
                 source_volume: volume.name().to_owned(),
                 ..operation::new(&id, VolumeOperationKind::Verify, node.id(), now)
             };
+            if let Some(declared) = DeclaredPolicy::of(tx.view(), volume.name()) {
+                declared.configure_verification(&mut operation);
+            }
             operation::start(tx, volume, operation, now)
         })
         .await?;
@@ -158,8 +177,7 @@ pub async fn verify(
 /// backup, or the only one.
 pub(crate) fn select_target(view: &View, name: &str, requested: &str) -> Result<String, ApiError> {
     let named = match requested {
-        "" => DeclaredPolicy::find(view, &VolumeUsers::new(view).of(name), name)
-            .map(|declared| declared.policy.target),
+        "" => DeclaredPolicy::of(view, name).map(|declared| declared.policy.target),
         requested => Some(requested.to_owned()),
     };
     if let Some(target) = named {

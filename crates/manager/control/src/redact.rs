@@ -6,7 +6,7 @@ use std::any::Any;
 use swarm_api::object::Stored;
 use swarm_rpc::prelude::*;
 use swarm_spec::log_driver;
-use swarm_spec::volume::policy::BEFORE_LABEL;
+use swarm_spec::volume::policy::{BEFORE_LABEL, RESTORE_LABEL};
 use swarm_spec::volume_credentials::{REDACTED, redact_service, redact_task};
 
 /// Returns whether the caller is an API client other than an admin.
@@ -47,16 +47,18 @@ fn redact_summary(summary: &mut VolumeSummary) {
     }
 }
 
-/// Hides the pre-backup commands, which may contain passwords like the command of an `exec`.
+/// Hides the pre-backup and restore commands, which may contain passwords like the command of an `exec`.
 fn redact_volume(volume: &mut Volume) {
     for operation in volume.operation.iter_mut().chain(&mut volume.history) {
         redact_command(&mut operation.before);
+        redact_command(&mut operation.restore_command);
     }
 
-    if let Some(annotations) = &mut volume.annotations
-        && let Some(command) = annotations.labels.get_mut(BEFORE_LABEL)
-    {
-        redact_command(command);
+    let Some(annotations) = &mut volume.annotations else { return };
+    for label in [BEFORE_LABEL, RESTORE_LABEL] {
+        if let Some(command) = annotations.labels.get_mut(label) {
+            redact_command(command);
+        }
     }
 }
 

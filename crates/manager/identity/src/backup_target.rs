@@ -1,7 +1,8 @@
 //! Lookup of backup targets and their repositories.
 
 use swarm_access::error::ApiError;
-use swarm_api::{BackupCredentials, BackupRepository, BackupTarget};
+use swarm_api::object::Stored;
+use swarm_api::{BackupCredentials, BackupRepository, BackupTarget, KnownBackups, Volume};
 use swarm_raft_store::View;
 
 /// Returns the credentials of a target, with the password from which those of its repositories are
@@ -18,12 +19,32 @@ pub fn stored_credentials<'v>(
 /// Returns the repository at `path` within a target, with the password derived for it. Fails if the
 /// target does not exist.
 pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
-    let BackupTarget { url, region, ca_pem, .. } = find(view, target)?.clone();
+    let found = find(view, target)?;
+    let known_backups = known_backups(view, found, path).into();
+    let BackupTarget { url, region, ca_pem, .. } = found.clone();
     let stored = stored_credentials(view, target)?;
 
     let password = swarm_ca::repository_password(&stored.password, path);
     let credentials = Some(BackupCredentials { password, ..stored.clone() });
-    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials })
+    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials, known_backups })
+}
+
+/// Returns where the cluster has stored backups in the target, relative to the repository `path`.
+fn known_backups(view: &View, target: &BackupTarget, path: &str) -> KnownBackups {
+    let mut known = match target.last_snapshot {
+        Some(_) => KnownBackups::InTarget,
+        None => KnownBackups::None,
+    };
+
+    for volume in view.all::<Volume>() {
+        if volume.backup.as_ref().is_some_and(|status| status.target_urls.contains(&target.url)) {
+            if swarm_spec::backup::volume_repository(volume.name()) == path {
+                return KnownBackups::InRepository;
+            }
+            known = KnownBackups::InTarget;
+        }
+    }
+    known
 }
 
 /// Returns the target with this name.

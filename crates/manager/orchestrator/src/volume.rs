@@ -137,7 +137,9 @@ fn conflict_message(view: &View, volume: &Volume) -> String {
 }
 
 fn promotion_advice(name: &str) -> String {
-    format!("choose from 'swarmctl volume copies {name}' with 'swarmctl volume promote {name} COPY'")
+    format!(
+        "choose from 'swarmctl volume copies {name}' with 'swarmctl volume promote {name} COPY'"
+    )
 }
 
 /// Returns the hostname of the node with the current copy, even if the node was removed.

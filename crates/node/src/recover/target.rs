@@ -64,6 +64,7 @@ fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
         region: options.region.clone().unwrap_or_default(),
         ca_pem,
         credentials: Some(credentials),
+        ..BackupRepository::default()
     })
 }
 

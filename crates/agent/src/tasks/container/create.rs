@@ -66,7 +66,11 @@ impl ContainerController {
             return Ok(());
         }
 
-        let spec = self.build_spec(images).await?;
+        self.create_from_spec(self.build_spec(images).await?).await
+    }
+
+    /// Selects the user namespace, and creates the container in it.
+    pub(super) async fn create_from_spec(&self, spec: ContainerSpec) -> Result<(), StepError> {
         // Either the private namespace works, or this yields the reason for using the host's.
         let userns_fallback = match self.select_userns(&spec).await? {
             Selection::Host(reason) => reason,
@@ -109,7 +113,10 @@ impl ContainerController {
     }
 
     /// Builds the parts of the container's spec that do not depend on its sandbox.
-    async fn build_spec(&self, images: &FetchedImages) -> Result<ContainerSpec, StepError> {
+    pub(super) async fn build_spec(
+        &self,
+        images: &FetchedImages,
+    ) -> Result<ContainerSpec, StepError> {
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
         let context = self.node.node_info.template_context(&self.task, &self.node.node_id);
         let host_resolv_conf = self.node.networks.sandboxes().host_resolv_conf();

@@ -25,7 +25,8 @@ fn present(node: &str, generation: u64) -> Volume {
 }
 
 fn retaining(volume: Volume, generation: u64, expired: bool) -> Volume {
-    let copy = RetainedCopy { node_id: "me".into(), generation, expired, ..RetainedCopy::default() };
+    let copy =
+        RetainedCopy { node_id: "me".into(), generation, expired, ..RetainedCopy::default() };
     Volume { retained: vec![copy], ..volume }
 }
 

@@ -1,6 +1,6 @@
 //! Creation of a snapshot.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustic_core::BackupOptions;
 use rustic_core::repofile::SnapshotFile;
@@ -9,20 +9,29 @@ use super::blob::{Blob, Index};
 use super::error::{Result, other};
 use super::lock::{Mode, with_lock};
 use super::repository::{self, Files};
-use super::snapshot::{CONSISTENCY_TAG, summarize};
+use super::shrink;
+use super::snapshot::{CONSISTENCY_TAG, read_all, summarize};
 use super::source::Source;
 use super::tree::{Step, Trees};
 use crate::control::Control;
 use crate::job::{Repository, Snapshot};
 
+/// Settings of a backup; see [`Job::Backup`](crate::job::Job::Backup).
+pub struct CreateOptions {
+    pub origin: Option<PathBuf>,
+    pub hostname: String,
+    pub consistency: String,
+    pub accept_shrink: bool,
+}
+
 /// Creates a snapshot of `dir`. The snapshot is stored only if it is complete.
 pub fn create(
     repository: &Repository,
     dir: &Path,
-    hostname: String,
-    consistency: &str,
+    options: CreateOptions,
     control: &Control,
 ) -> Result<Snapshot> {
+    let CreateOptions { origin, hostname, consistency, accept_shrink } = options;
     let (files, handle) = repository::open(repository)?;
     let backend = &files.backend;
 
@@ -32,12 +41,17 @@ pub fn create(
     }
 
     let mut options = BackupOptions::default();
-    // Read every file. A write through a memory mapping can leave the size and timestamps
-    // unchanged.
-    options.parent_opts.force = true;
+    // Despite its name, this option makes the library compare the inode numbers.
+    options.parent_opts.ignore_inode = true;
 
     with_lock(&files, Mode::Shared, || {
-        let source = Source::new(dir, backend.clone(), control)?;
+        let source = Source::new(dir, origin, backend.clone(), control)?;
+        if !accept_shrink
+            && let Some(tag) = shrink::tag_for(source.total_bytes(), &read_all(&files, &handle)?)
+        {
+            snapshot.tags.add(tag);
+        }
+
         let handle = backend.convert("read the index", handle.to_indexed_ids())?;
         let snapshot = handle.archive(&options, &source, snapshot, &[dir.to_owned()]);
         let snapshot = backend.convert("store the files", snapshot)?;

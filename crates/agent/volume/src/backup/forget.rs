@@ -42,8 +42,26 @@ fn expired_ids(
     now: &Zoned,
 ) -> RusticResult<Vec<SnapshotId>> {
     snapshots.retain(|snapshot| snapshot.time.timestamp() <= now.timestamp());
-    let expired = policy.apply(snapshots, now)?.into_iter().filter(|decision| !decision.keep);
-    Ok(expired.map(|decision| decision.snapshot.id).collect())
+    apply_policy(policy, snapshots, now)
+}
+
+/// Returns the snapshots that `policy` does not keep. A shrunk snapshot expires like any other, but
+/// does not count against the regular ones.
+fn apply_policy(
+    policy: &KeepOptions,
+    snapshots: Vec<SnapshotFile>,
+    now: &Zoned,
+) -> RusticResult<Vec<SnapshotId>> {
+    let mut regular = snapshots.clone();
+    regular.retain(|snapshot| super::shrink::shrunk_from(snapshot).is_none());
+
+    let mut expired: Vec<SnapshotId> = snapshots.iter().map(|snapshot| snapshot.id).collect();
+    for group in [snapshots, regular] {
+        for decision in policy.apply(group, now)?.into_iter().filter(|decision| decision.keep) {
+            expired.retain(|id| *id != decision.snapshot.id);
+        }
+    }
+    Ok(expired)
 }
 
 fn keep_options(retention: Retention) -> Result<KeepOptions> {

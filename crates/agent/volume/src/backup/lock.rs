@@ -174,13 +174,14 @@ fn path(id: Id) -> String {
 mod tests {
     use super::*;
     use crate::backup::repository;
-    use crate::job::{Repository, Storage};
+    use crate::job::{Expected, Repository, Storage};
 
     #[test]
     fn exclusive_lock_conflicts_with_any_other() {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::Directory { target: dir.path().into(), path: "".into() };
-        let location = Repository { storage, password: "password".into() };
+        let location =
+            Repository { storage, password: "password".into(), expected: Expected::Nothing };
         repository::prepare(&location).unwrap();
         let (files, _) = repository::open(&location).unwrap();
         let nest = |outer, inner| with_lock(&files, outer, || with_lock(&files, inner, || Ok(())));

@@ -35,8 +35,8 @@ struct Xattr {
     value: String,
 }
 
-/// Returns the node of a file. It omits what differs between copies of the file, so that their
-/// trees are deduplicated.
+/// Returns the node of a file. It omits what differs between copies of the file; `change_time` adds
+/// some of that for regular files.
 pub fn read(path: &Path, stat: &fs::Metadata) -> io::Result<Node> {
     let device = stat.rdev();
     let (node_type, type_bits) = match FileType::from_raw_mode(stat.mode()) {

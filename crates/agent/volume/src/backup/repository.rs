@@ -12,7 +12,7 @@ use super::backend::Backend;
 use super::cipher::Cipher;
 use super::error::{Result, corrupt};
 use super::{key, store};
-use crate::job::{ErrorKind, JobError, Repository};
+use crate::job::{ErrorKind, Expected, JobError, Repository};
 
 /// Target size of packs. A backup holds about six of them in memory.
 const PACK_SIZE: &str = "8 MiB";
@@ -34,10 +34,14 @@ pub fn open(repository: &Repository) -> Result<(Files, Handle)> {
         .ok_or_else(|| JobError::new(ErrorKind::NotFound, "the backup repository does not exist"))
 }
 
-/// Opens a repository. Returns `None` if it does not exist.
+/// Opens a repository. Returns `None` if it does not exist, unless it is expected to.
 pub fn open_if_exists(repository: &Repository) -> Result<Option<(Files, Handle)>> {
     let backend = Arc::new(Backend::new(store::new(&repository.storage)?));
     if !exists(&backend)? {
+        if repository.expected == Expected::Repository {
+            let message = "the repository with the earlier backups is missing from the target";
+            return Err(JobError::new(ErrorKind::NotFound, message));
+        }
         return Ok(None);
     }
 

@@ -58,5 +58,6 @@ pub fn summarize(snapshot: &SnapshotFile) -> Snapshot {
         added_bytes: summary.map_or(0, |summary| summary.data_added_packed),
         hostname: snapshot.hostname.clone(),
         consistency: consistency.unwrap_or_default().to_owned(),
+        shrunk_from_bytes: super::shrink::shrunk_from(snapshot),
     }
 }

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
 
 use super::backend::Backend;
+use super::change_time::ChangeTimes;
 use super::error::{Result, file_error};
 use super::node;
 use super::progress::Progress;
@@ -29,13 +30,24 @@ pub struct Source(Arc<State>);
 struct State {
     root: PathBuf,
     backend: Arc<Backend>,
+    change_times: ChangeTimes,
+    total_bytes: u64,
     progress: Progress,
     entry_count: AtomicU64,
 }
 
 impl Source {
-    /// Measures the directory. Later errors are recorded in `backend`.
-    pub fn new(root: &Path, backend: Arc<Backend>, control: &Control) -> Result<Self> {
+    /// Measures the directory. `origin` is set if it is a clone. Later errors are recorded in
+    /// `backend`.
+    pub fn new(
+        root: &Path,
+        origin: Option<PathBuf>,
+        backend: Arc<Backend>,
+        control: &Control,
+    ) -> Result<Self> {
+        let change_times =
+            ChangeTimes::new(root, origin).map_err(|error| file_error("read", root, error))?;
+
         let mut total_bytes = 0u64;
         for entry in Walk(vec![root.to_owned()]) {
             let (_, stat) = entry?;
@@ -47,9 +59,16 @@ impl Source {
         Ok(Self(Arc::new(State {
             root: root.to_owned(),
             backend,
+            change_times,
+            total_bytes,
             progress: Progress::new(control, total_bytes),
             entry_count: AtomicU64::new(0),
         })))
+    }
+
+    /// Returns the size of the files before the backup started.
+    pub fn total_bytes(&self) -> u64 {
+        self.0.total_bytes
     }
 
     /// Returns the number of entries that were passed to the library, including the root.
@@ -71,7 +90,10 @@ impl Source {
             open = Some(BufReader::with_capacity(buffer_size, contents));
         }
 
-        let node = node::read(path, &stat)?;
+        let mut node = node::read(path, &stat)?;
+        if stat.is_file() {
+            self.0.change_times.apply(path, &stat, &mut node);
+        }
         self.0.entry_count.fetch_add(1, Ordering::Relaxed);
         Ok(ReadSourceEntry { path: path.to_owned(), node, open })
     }

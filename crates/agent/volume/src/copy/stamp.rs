@@ -7,7 +7,7 @@
 //! next write faults and sets a later change time. Ext4, XFS and Btrfs behave this way. On other
 //! filesystems, and for recently changed files, every pass compares the contents.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -23,7 +23,7 @@ use super::root::{DIRECTORY, Root};
 
 /// Minimum age of a change time. Exceeds the timestamp granularity and the duration of a write in
 /// progress.
-const SAFETY_WINDOW: Duration = Duration::from_secs(2);
+pub const SAFETY_WINDOW: Duration = Duration::from_secs(2);
 /// Minimum time between syncs, which affect all users of the filesystem.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,6 +37,12 @@ pub fn of(stat: &Statx) -> Hash {
         stat.stx_ctime.tv_nsec.into(),
     ];
     block::hash(fields.map(u64::to_le_bytes).as_flattened())
+}
+
+/// Returns whether a write after a sync always updates the change time on this filesystem.
+pub fn has_reliable_stamps(dir: impl AsFd) -> nix::Result<bool> {
+    let filesystem = fstatfs(dir)?.filesystem_type();
+    Ok([EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&filesystem))
 }
 
 /// Whether every future change to a file will change its stamp.
@@ -61,8 +67,7 @@ impl Writeback {
     /// Starts the first sync.
     pub fn start(root: &Root) -> Result<Self> {
         let synced_before = Arc::new(AtomicI64::new(i64::MIN));
-        let filesystem = fstatfs(root).context("inspect", "")?.filesystem_type();
-        if ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&filesystem) {
+        if !has_reliable_stamps(root).context("inspect", "")? {
             return Ok(Self { synced_before, requests: None });
         }
 

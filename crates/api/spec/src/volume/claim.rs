@@ -30,7 +30,8 @@ impl Claim<'_> {
     /// Returns whether the old and the new task of a slot must not use the volume at the same time.
     /// The sharing label overrides this: `all` allows it, and the scheduler enforces `onewriter`.
     pub fn forbids_overlap(&self) -> bool {
-        let has_sharing_mode = self.mount.volume_labels.contains_key(swarm_api::mount::SHARING_LABEL);
+        let has_sharing_mode =
+            self.mount.volume_labels.contains_key(swarm_api::mount::SHARING_LABEL);
         self.is_exclusive && !self.mount.read_only && !has_sharing_mode
     }
 }

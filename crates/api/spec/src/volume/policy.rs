@@ -20,16 +20,28 @@ pub const TIMEZONE_LABEL: &str = "swarm.backup.timezone";
 pub const KEEP_LABEL: &str = "swarm.backup.keep";
 /// Shell command that writes a dump into the volume.
 pub const BEFORE_LABEL: &str = "swarm.backup.before";
+/// Shell command that turns the restored files of a dump backup into usable data.
+pub const RESTORE_LABEL: &str = "swarm.backup.restore";
+/// `true` if verifications start the service on the restored data and run its health check.
+pub const HEALTHCHECK_LABEL: &str = "swarm.backup.healthcheck";
 /// Cron expression for verifications, or `off`.
 pub const VERIFY_LABEL: &str = "swarm.backup.verify";
 
 /// Verification schedule of scheduled backups without [`VERIFY_LABEL`]: Sundays at 04:30.
 pub const DEFAULT_VERIFY_SCHEDULE: &str = "30 4 * * 0";
-/// Maximum length of the pre-backup command, in bytes.
+/// Maximum length of the pre-backup and restore commands, in bytes.
 pub const MAX_COMMAND_LEN: usize = 4096;
 
-const BACKUP_LABELS: [&str; 6] =
-    [TARGET_LABEL, SCHEDULE_LABEL, TIMEZONE_LABEL, KEEP_LABEL, BEFORE_LABEL, VERIFY_LABEL];
+const BACKUP_LABELS: [&str; 8] = [
+    TARGET_LABEL,
+    SCHEDULE_LABEL,
+    TIMEZONE_LABEL,
+    KEEP_LABEL,
+    BEFORE_LABEL,
+    RESTORE_LABEL,
+    VERIFY_LABEL,
+    HEALTHCHECK_LABEL,
+];
 
 /// Behavior of a stateful task whose volume is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +63,10 @@ pub struct BackupPolicy {
     pub retention: Option<BackupRetention>,
     /// Empty if there is no command.
     pub before: String,
+    /// Empty if there is no command.
+    pub restore: String,
     pub verify_schedule: Option<String>,
+    pub check_health: bool,
 }
 
 /// Error for an invalid volume label.
@@ -68,8 +83,10 @@ pub enum PolicyError {
          weekly=4\" with the keys last, hourly, daily, weekly, monthly and yearly"
     )]
     Retention(String),
-    #[error("the pre-backup command is longer than {MAX_COMMAND_LEN} bytes")]
+    #[error("the pre-backup or restore command is longer than {MAX_COMMAND_LEN} bytes")]
     CommandTooLong,
+    #[error("invalid label {HEALTHCHECK_LABEL}={0}: expected true or false")]
+    Healthcheck(String),
 }
 
 /// Returns the behavior on node loss.
@@ -93,9 +110,15 @@ pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>,
 
     let get = |key: &str| labels.get(key).cloned();
     let before = get(BEFORE_LABEL).unwrap_or_default();
-    if before.len() > MAX_COMMAND_LEN {
+    let restore = get(RESTORE_LABEL).unwrap_or_default();
+    if before.len().max(restore.len()) > MAX_COMMAND_LEN {
         return Err(PolicyError::CommandTooLong);
     }
+
+    let check_health = match get(HEALTHCHECK_LABEL) {
+        Some(value) => value.parse().map_err(|_| PolicyError::Healthcheck(value.clone()))?,
+        None => false,
+    };
 
     let schedule = get(SCHEDULE_LABEL);
     let default_verify = schedule.as_ref().map(|_| DEFAULT_VERIFY_SCHEDULE.to_owned());
@@ -106,6 +129,8 @@ pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>,
         verify_schedule: get(VERIFY_LABEL).or(default_verify).filter(|cron| cron != "off"),
         schedule,
         before,
+        restore,
+        check_health,
     }))
 }
 

@@ -129,6 +129,8 @@ fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
         (policy::TIMEZONE_LABEL, view.parse_optional("timezone", View::string)?),
         (policy::KEEP_LABEL, view.parse_optional("keep", parse_keep)?),
         (policy::BEFORE_LABEL, view.parse_optional("before", View::string)?),
+        (policy::RESTORE_LABEL, view.parse_optional("restore", View::string)?),
+        (policy::HEALTHCHECK_LABEL, view.parse_optional("healthcheck", parse_flag)?),
         (policy::VERIFY_LABEL, view.parse_optional("verify", parse_verify)?),
     ];
     for (label, value) in settings {
@@ -159,6 +161,10 @@ fn parse_cron(view: &View<'_>) -> Result<String, Diagnostic> {
     Err(view.error(format!(
         "must be a cron expression with five fields, such as \"0 3 * * *\", not \"{text}\""
     )))
+}
+
+fn parse_flag(view: &View<'_>) -> Result<String, Diagnostic> {
+    Ok(view.boolean()?.to_string())
 }
 
 fn parse_verify(view: &View<'_>) -> Result<String, Diagnostic> {

@@ -253,6 +253,8 @@ volumes:
       timezone: Europe/Berlin
       keep: {last: 1, hourly: 2, daily: 3, weekly: 4, monthly: 5, yearly: 6}
       before: dump
+      restore: load
+      healthcheck: true
       verify: off
 secrets:
   key: {name: real-key, file: data, labels: {m: n}, template_driver: golang}

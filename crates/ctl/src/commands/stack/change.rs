@@ -11,8 +11,8 @@ use super::diff::format_changes;
 use crate::client::Client;
 use crate::commands::service::print_warnings;
 use crate::output;
-use crate::view::{dry_run, unprotected_data};
 use crate::view::progress::{self, TimeoutFlag};
+use crate::view::{dry_run, unprotected_data};
 
 // Options shared by `stack deploy` and `stack rollback`.
 #[derive(Args, Debug)]

@@ -19,6 +19,12 @@ pub struct BackupFlags {
     /// the command in the volume's backup policy)
     #[arg(long, value_name = "COMMAND")]
     before: Option<String>,
+    /// Count the backup as regular even if it is less than half the size of the previous one
+    #[arg(long)]
+    accept_shrink: bool,
+    /// Create the repository even though the earlier backups are missing from the target
+    #[arg(long)]
+    new_repository: bool,
     #[command(flatten)]
     detach: DetachFlag,
     /// Volume name
@@ -33,6 +39,8 @@ impl BackupFlags {
             volume: self.volume,
             target: self.target.into_name(),
             before: self.before.unwrap_or_default(),
+            accept_shrink: self.accept_shrink,
+            new_repository: self.new_repository,
         };
         let started = call!(client, backup_volume, request)?;
         self.detach.wait(client, started, describe).await

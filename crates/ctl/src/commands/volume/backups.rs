@@ -21,6 +21,7 @@ const COLUMNS: &[Column] = &[
     ("ADDED", "Added"),
     ("CONSISTENCY", "Consistency"),
     ("NODE", "Node"),
+    ("NOTE", "Note"),
 ];
 
 #[derive(Args, Debug)]
@@ -75,4 +76,5 @@ pub fn row(backup: &Backup, no_trunc: bool) -> Record {
         .set("AddedBytes", backup.added_bytes)
         .set("Consistency", backup.consistency().name())
         .set("Node", &backup.hostname)
+        .set("Note", if backup.shrunk_from_bytes > 0 { "shrunk" } else { "" })
 }

@@ -10,8 +10,8 @@ use swarm_client::volume::phase_name;
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::VolumeSummary;
 
-use super::{backups, copies};
 use super::lookup::{ClusterVolumes, OnWorker, to_docker_volume};
+use super::{backups, copies};
 use crate::client::Client;
 use crate::output::record::Record;
 use crate::view::inspect::{FormatFlags, print};

@@ -43,6 +43,8 @@ pub struct Outcome {
     pub hostname: String,
     /// Backup that was created, restored or verified.
     pub backup: Backup,
+    /// Whether the operation had a command that loads a dump.
+    pub has_restore_command: bool,
     /// Names of the services whose tasks the operation stopped.
     stopped_services: BTreeSet<String>,
     /// Error of a backup's retention policy, which does not fail the backup.
@@ -79,6 +81,12 @@ impl DetachFlag {
         };
 
         output::line(describe(&outcome))?;
+        if let Some(shrink) = outcome.backup.describe_shrink() {
+            output::diagnostic(format_args!(
+                "warning: {shrink}, so it displaces no other backups: if the data is complete, \
+                 run 'swarmctl volume backup --accept-shrink {name}'"
+            ));
+        }
         if !outcome.retention_error.is_empty() {
             output::diagnostic(format_args!("warning: {}", outcome.retention_error));
         }
@@ -129,6 +137,8 @@ impl Outcome {
     fn add(&mut self, name: &str, hostname: &str, services: &[String], ended: &VolumeOperation) {
         self.volumes.push(name.to_owned());
         hostname.clone_into(&mut self.hostname);
+
+        self.has_restore_command = !ended.restore_command.is_empty();
 
         let progress = ended.progress.as_ref();
         self.backup = progress.and_then(|progress| progress.backup.clone()).unwrap_or_default();

@@ -51,7 +51,10 @@ impl PromoteFlags {
 
         let summary = timeout(ACTIVATION_TIMEOUT, wait_until_active(client, name)).await;
         let summary = summary.context("timed out waiting for the node to activate the copy")??;
-        output::line(format_args!("promoted copy {} of {name} on {}", self.copy, summary.hostname))?;
+        output::line(format_args!(
+            "promoted copy {} of {name} on {}",
+            self.copy, summary.hostname
+        ))?;
         wait_for_services(client, summary.services).await
     }
 }

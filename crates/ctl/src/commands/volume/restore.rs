@@ -5,12 +5,14 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use swarm_api::size::format_decimal;
 use swarm_api::{BackupConsistency, id};
-use swarm_rpc::RestoreVolumeRequest;
+use swarm_rpc::{ListVolumesRequest, RestoreVolumeRequest};
 
 use super::TargetFlag;
 use super::operation::{DetachFlag, Outcome};
 use crate::client::{Client, call};
+use crate::input;
 use crate::input::time::parse_since;
 
 #[derive(Args, Debug)]
@@ -34,6 +36,12 @@ pub struct RestoreFlags {
     /// Replace the volume specified with --to if it exists
     #[arg(short, long)]
     force: bool,
+    /// Skip the confirmation prompt for replacing available data
+    #[arg(short, long)]
+    yes: bool,
+    /// Restore the files of a dump backup without loading the dump
+    #[arg(long)]
+    files_only: bool,
     #[command(flatten)]
     detach: DetachFlag,
     /// Name of the volume that was backed up
@@ -45,11 +53,23 @@ impl RestoreFlags {
     /// Restores a backup and waits for the volume's tasks to run with it.
     pub async fn run(self, client: &Client) -> Result<()> {
         let to = self.to.filter(|to| *to != self.volume);
+        let mut force = self.force || (self.yes && to.is_none());
+        if to.is_none()
+            && !force
+            && let Some(warning) = describe_replacement(client, &self.volume).await?
+        {
+            if !input::confirm_with_hint(&warning, "--yes").await? {
+                return Ok(());
+            }
+            force = true;
+        }
+
         let request = RestoreVolumeRequest {
             volume: self.volume,
             target: self.target.into_name(),
             to: to.unwrap_or_default(),
-            force: self.force,
+            force,
+            files_only: self.files_only,
             at: self.at.map(|text| parse_since(&text, SystemTime::now())).transpose()?,
             backup_id: self.backup.unwrap_or_default(),
             node: self.node.unwrap_or_default(),
@@ -61,8 +81,28 @@ impl RestoreFlags {
     }
 }
 
-fn describe(Outcome { volumes, hostname, backup, .. }: &Outcome) -> String {
+/// Describes the data that a restore of the volume `name` would replace, if it is available.
+async fn describe_replacement(client: &Client, name: &str) -> Result<Option<String>> {
+    let summaries =
+        call!(client, list_volumes, ListVolumesRequest { name: name.to_owned() })?.volumes;
+    let managed = summaries.iter().find(|summary| summary.volume.is_some());
+    let Some(summary) = managed.or(summaries.first()) else { return Ok(None) };
+    if !summary.unavailable_reason.is_empty() || summary.node_id.is_empty() {
+        return Ok(None);
+    }
+
+    let size = format_decimal(summary.size_bytes);
+    Ok(Some(format!(
+        "This replaces the data of volume {name} ({size} on node {}) and restarts its tasks. The \
+         replaced data is retained for a day",
+        summary.hostname
+    )))
+}
+
+fn describe(outcome: &Outcome) -> String {
+    let Outcome { volumes, hostname, backup, .. } = outcome;
     let note = match backup.consistency() {
+        BackupConsistency::Dump if outcome.has_restore_command => ", and loaded its dump",
         BackupConsistency::Dump => {
             "\nOnly the dump is consistent: the other files were backed up while in use."
         }

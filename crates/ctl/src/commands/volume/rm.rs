@@ -90,8 +90,6 @@ async fn wait_until_deleted(engine: &Engine, name: &str) {
         }
     };
     if timeout(DELETION_TIMEOUT, wait).await.is_err() {
-        output::diagnostic(format_args!(
-            "warning: the node has not removed volume {name} yet"
-        ));
+        output::diagnostic(format_args!("warning: the node has not removed volume {name} yet"));
     }
 }

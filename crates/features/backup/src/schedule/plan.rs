@@ -163,6 +163,7 @@ impl Planner<'_> {
 
         let mut result = backup_target::find(self.view, &operation.target).map(drop);
         if kind == Kind::Backup {
+            declared.service.name().clone_into(&mut operation.service);
             operation.retention = declared.policy.retention;
             match declared.command(self.view, volume, users) {
                 Ok(command) => operation.before = command,
@@ -170,6 +171,7 @@ impl Planner<'_> {
             }
         } else {
             volume.name().clone_into(&mut operation.source_volume);
+            declared.configure_verification(&mut operation);
         }
 
         volume.operation = Some(operation);

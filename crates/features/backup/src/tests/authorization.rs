@@ -57,7 +57,10 @@ async fn operator_acts_only_on_volumes_of_its_stacks() {
             is_denied(
                 abandon::abandon(&ci, AbandonVolumeRequest { volume: volume(), force: true }).await,
             ),
-            is_denied(removal::remove_volume(&ci, RemoveVolumeRequest { volume: volume(), purge: true }).await),
+            is_denied(
+                removal::remove_volume(&ci, RemoveVolumeRequest { volume: volume(), purge: true })
+                    .await,
+            ),
             is_denied(
                 repository::list_backups(
                     &ci,

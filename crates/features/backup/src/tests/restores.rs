@@ -10,7 +10,7 @@ use crate::BackupReader;
 use crate::restore;
 
 /// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume
-/// `locked`.
+/// `locked`. The names `dumped` and `shrunk` select those kinds of backups.
 struct TwoBackups;
 
 impl BackupReader for TwoBackups {
@@ -23,7 +23,12 @@ impl BackupReader for TwoBackups {
             if repository.path == "volumes/locked" {
                 return Err("wrong password".into());
             }
+            let is_dump = repository.path == "volumes/dumped";
+            let consistency =
+                if is_dump { BackupConsistency::Dump } else { BackupConsistency::Stop };
             let backup = |n: i64| Backup {
+                consistency: consistency.into(),
+                shrunk_from_bytes: u64::from(repository.path == "volumes/shrunk"),
                 id: format!("aa{n}"),
                 created_at: Some(UnixTime::from_nanos(n * 10).into()),
                 ..Default::default()
@@ -38,7 +43,8 @@ pub fn reader() -> Arc<dyn BackupReader> {
 }
 
 pub fn request(volume: &str, to: &str) -> RestoreVolumeRequest {
-    RestoreVolumeRequest { volume: volume.into(), to: to.into(), ..Default::default() }
+    let force = to.is_empty();
+    RestoreVolumeRequest { volume: volume.into(), to: to.into(), force, ..Default::default() }
 }
 
 #[tokio::test]
@@ -53,6 +59,9 @@ async fn selects_the_backup_before_changing_anything() {
     let version = context.store.view().version();
     for (request, expected) in [
         (RestoreVolumeRequest { force: true, ..request("locked", "data") }, "wrong password"),
+        (RestoreVolumeRequest { force: false, ..request("data", "") }, "use --yes"),
+        (request("shrunk", ""), "select it or an earlier one"),
+        (request("dumped", ""), "use --files-only"),
         (at(9), "no backup was created at or before"),
         (id("aa"), "ambiguous"),
         (id("b"), "backup b not found"),

@@ -108,8 +108,8 @@ fn sharing_warning(
 
     let has_stateful_user =
         |user: &Service| stateful_names(user).iter().any(|stateful| stateful == name);
-    let will_be_managed =
-        is_managed(view, name) || VolumeUsers::new(view).of(name).into_iter().any(has_stateful_user);
+    let will_be_managed = is_managed(view, name)
+        || VolumeUsers::new(view).of(name).into_iter().any(has_stateful_user);
 
     let effect = match (claim, will_be_managed) {
         (Some(_), true) => {

@@ -84,9 +84,15 @@ pub fn retention_error(volume: &Volume) -> Option<String> {
     if error.is_empty() { None } else { Some(error.clone()) }
 }
 
+/// Describes the last backup if it is much smaller than the ones before.
+pub fn shrunk_backup(volume: &Volume) -> Option<String> {
+    volume.backup.as_ref()?.last.as_ref()?.describe_shrink()
+}
+
 /// Describes the problems of the volume's backups and verifications.
 pub fn backup_problems(volume: &Volume, now: UnixTime) -> Vec<String> {
     let mut problems = of_backups(volume, now).problems("backup");
+    problems.extend(shrunk_backup(volume));
     problems.extend(retention_error(volume));
     problems.extend(of_verifications(volume, now).problems("verification"));
     problems

@@ -40,6 +40,7 @@ pub fn sanitize_backup(backup: &Backup, latest: UnixTime) -> Option<Backup> {
             .map(|time| UnixTime::from(&time).min(latest).max(UnixTime::EPOCH).into()),
         size_bytes: backup.size_bytes.min(MAX_SIZE_BYTES),
         added_bytes: backup.added_bytes.min(MAX_SIZE_BYTES),
+        shrunk_from_bytes: backup.shrunk_from_bytes.min(MAX_SIZE_BYTES),
         consistency: backup.consistency().into(),
         hostname,
     })

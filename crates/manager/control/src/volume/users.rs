@@ -99,8 +99,9 @@ fn numbers_in(name: &str) -> Vec<u64> {
 pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
     let mut claims = slot_claims(view, service, name).into_iter().flatten();
     let is_managed = view.by_name::<Volume>(name).is_some();
-    let is_bound = claims
-        .any(|claim| claim.name == name && (is_managed || claim.is_exclusive || claim.is_stateful()));
+    let is_bound = claims.any(|claim| {
+        claim.name == name && (is_managed || claim.is_exclusive || claim.is_stateful())
+    });
     if is_bound {
         return None;
     }

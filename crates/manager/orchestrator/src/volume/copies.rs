@@ -4,7 +4,9 @@
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{CopyRef, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind};
+use swarm_api::{
+    CopyRef, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind,
+};
 
 use super::binding::sharing_services;
 use super::{set_owner, unavailable_reason};

@@ -18,8 +18,8 @@ use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    Node, NodeAvailability, Task, TaskState, Volume, VolumeCondition, VolumeOperation,
-    VolumeOperationKind as Kind, VolumePhase, VolumeStage,
+    BackupStatus, Node, NodeAvailability, Task, TaskState, Volume, VolumeCondition,
+    VolumeOperation, VolumeOperationKind as Kind, VolumePhase, VolumeStage,
 };
 
 use super::{automatic_move, copies, hostname, owner_hostname, replace, set_owner};
@@ -39,6 +39,8 @@ const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MAX_MOVE_DOWNTIME: Duration = Duration::from_secs(2 * 3600);
 /// Maximum time for which a move waits for a replacement task to be assigned to the destination.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of entries in `BackupStatus.target_urls`.
+const MAX_TARGET_URLS: usize = 8;
 /// Interval at which an operation that waits for another slot looks again. A task that reaches the
 /// running state does not always trigger a pass.
 const BUDGET_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -336,7 +338,8 @@ impl Operation {
 
         for service in service_ids.iter().filter_map(|id| pass.service(id)) {
             let is_affected = |task: &Task| {
-                mounted_names(service, task).any(|name| self.volumes.iter().any(|v| v.name() == name))
+                mounted_names(service, task)
+                    .any(|name| self.volumes.iter().any(|v| v.name() == name))
             };
             match disruption::request(pass, service, is_affected) {
                 Permission::Granted => {}
@@ -473,6 +476,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
         }
         Kind::Backup => {
             let status = volume.backup.get_or_insert_default();
+            record_target_url(pass, status, &operation.target);
             status.target = operation.target;
             status.last = operation.progress.and_then(|progress| progress.backup);
             status.error.clear();
@@ -486,6 +490,17 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
 
     let no_error = "";
     volume.end_operation(VolumePhase::Succeeded, no_error, pass.now);
+}
+
+/// Records that the target has a backup of the volume, so that its absence will be an error.
+fn record_target_url(pass: &Pass<'_>, status: &mut BackupStatus, name: &str) {
+    let mut targets = pass.view.cluster().into_iter().flat_map(|cluster| &cluster.backup_targets);
+    let Some(target) = targets.find(|target| target.name == name) else { return };
+
+    if !status.target_urls.contains(&target.url) {
+        status.target_urls.push(target.url.clone());
+        status.target_urls.drain(..status.target_urls.len().saturating_sub(MAX_TARGET_URLS));
+    }
 }
 
 fn fail(volume: &mut Volume, error: &str, now: UnixTime) {

@@ -214,7 +214,7 @@ pub struct BackupForm {
 /// Starts a backup.
 pub async fn create(context: Context, Form(form): Form<BackupForm>) -> Result<String, HttpError> {
     let BackupForm { volume, target, .. } = form;
-    let request = BackupVolumeRequest { volume: volume.clone(), target, before: String::new() };
+    let request = BackupVolumeRequest { volume: volume.clone(), target, ..Default::default() };
     call!(context.client, backup_volume, request)?;
     Ok(format!("Backing up {volume}"))
 }
@@ -224,7 +224,10 @@ pub async fn restore(context: Context, Form(form): Form<BackupForm>) -> Result<S
     let BackupForm { volume, target, backup: backup_id, to } = form;
     let to = to.trim().to_owned();
     let message = format!("Restoring {}", if to.is_empty() { &volume } else { &to });
-    let request = RestoreVolumeRequest { volume, target, to, backup_id, ..Default::default() };
+    // The user has confirmed the replacement in the dialog.
+    let force = to.is_empty();
+    let request =
+        RestoreVolumeRequest { volume, target, to, backup_id, force, ..Default::default() };
 
     let reader = context.client.clone().with_attempt_timeout(REPOSITORY_TIMEOUT);
     call!(reader, restore_volume, request)?;

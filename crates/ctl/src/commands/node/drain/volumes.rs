@@ -81,9 +81,7 @@ impl NodeVolumes {
         let Some(spec) = &task.spec else { return false };
 
         super::is_starting(task)
-            && claims(service, spec, task.slot)
-                .iter()
-                .any(|claim| self.contains(&claim.name))
+            && claims(service, spec, task.slot).iter().any(|claim| self.contains(&claim.name))
     }
 
     fn contains(&self, name: &str) -> bool {
