@@ -111,8 +111,10 @@ impl ContainerController {
         &self,
         mut health: watch::Receiver<HealthState>,
     ) -> Result<(), StepError> {
-        let state = match health.wait_for(|state| *state != HealthState::Starting).await {
-            Ok(state) => *state,
+        let verdict = health.wait_for(|state| *state != HealthState::Starting);
+        let verdict = verdict.await.map(|state| *state);
+        let state = match verdict {
+            Ok(state) => state,
             // The container has exited, which the task's next step reports.
             Err(_) if self.task.required_ports.is_empty() => return Ok(()),
             Err(_) => return self.wait_for_required_ports(Instant::now()).await,
