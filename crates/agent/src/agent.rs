@@ -184,6 +184,7 @@ impl Agent {
             volumes: volumes.clone(),
             create_limit: ConcurrencyLimit::default(),
             remove_limit: ConcurrencyLimit::default(),
+            unknown_names: Default::default(),
         }));
         volumes.set_trials(executor.trials());
         let host_shutdown = HostShutdown::new(session.clone(), status_queue.clone());

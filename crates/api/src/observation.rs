@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use crate::{ListeningSockets, PortConfig, Protocol, Service, Task, TaskObservations, route};
 
-/// Maximum number of sockets or mounts in the observations of a task.
+/// Maximum number of sockets, mounts or names in the observations of a task.
 const MAX_ITEMS: usize = 32;
-/// Maximum length of a socket address or a path, in bytes.
+/// Maximum length of a socket address, a path or a name, in bytes.
 const MAX_ITEM_LEN: usize = 200;
 /// Maximum number of sockets in a message.
 const MAX_DISPLAYED: usize = 5;
@@ -15,8 +15,10 @@ const MAX_DISPLAYED: usize = 5;
 impl TaskObservations {
     /// Bounds the size. A container can open any number of sockets, and nodes are not trusted.
     pub fn truncate(&mut self) {
-        self.full_mounts.retain(|path| path.len() <= MAX_ITEM_LEN);
-        self.full_mounts.truncate(MAX_ITEMS);
+        for items in [&mut self.full_mounts, &mut self.unknown_names] {
+            items.retain(|item| item.len() <= MAX_ITEM_LEN);
+            items.truncate(MAX_ITEMS);
+        }
 
         if let Some(sockets) = &mut self.listening {
             sockets.addresses.retain(|address| address.len() <= MAX_ITEM_LEN);

@@ -13,6 +13,7 @@
 //! - [`forward`]: query forwarding to upstream servers.
 //! - [`cache`]: TTL-based cache of upstream responses (no I/O).
 //! - [`resolver`]: per-container UDP and TCP listeners.
+//! - [`unknown_names`]: the names that a container has looked up in vain (no I/O).
 //! - [`process`]: the server process, which runs all resolvers and PROXY protocol relays on a node.
 //! - [`protocol`]: control protocol between the daemon and the server.
 //! - [`supervisor`]: process supervision in the daemon.
@@ -33,6 +34,7 @@ pub mod resolv_conf;
 pub mod resolver;
 pub mod stub;
 pub mod supervisor;
+pub mod unknown_names;
 pub mod zone;
 
 pub use cache::Cache;

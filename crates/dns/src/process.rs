@@ -27,6 +27,7 @@ use crate::cache::Cache;
 use crate::catalog::Catalog;
 use crate::protocol::{Request, Response, Status, WorkerSpec};
 use crate::resolver::{query_count, serve};
+use crate::unknown_names::UnknownNames;
 use crate::zone::{Zone, ZoneChange};
 
 /// Maximum number of worker threads. Each handles about 100,000 queries per second; the remaining
@@ -55,6 +56,8 @@ struct Worker {
     spec: WorkerSpec,
     /// Duplicated file descriptors for handover to a replacement process.
     fds: [OwnedFd; 2],
+    /// Always empty for a proxy.
+    unknown_names: UnknownNames,
     /// Stops the worker after in-flight queries complete.
     stop_token: CancellationToken,
     /// Stops the worker immediately.
@@ -123,6 +126,10 @@ impl Process {
         let result = match request {
             Request::Status => {
                 response.status = Some(self.status());
+                Ok(())
+            }
+            Request::UnknownNames => {
+                response.unknown_names = self.unknown_names();
                 Ok(())
             }
             Request::Zone { network, version, zone } => {
@@ -194,6 +201,14 @@ impl Process {
         }
     }
 
+    fn unknown_names(&self) -> BTreeMap<String, Vec<String>> {
+        let now = std::time::Instant::now();
+        let workers = self.workers.lock();
+        let by_task =
+            workers.iter().map(|(task, worker)| (task.clone(), worker.unknown_names.recent(now)));
+        by_task.filter(|(_, names)| !names.is_empty()).collect()
+    }
+
     /// Starts a worker, replacing any existing worker with the same name.
     fn start_worker(
         self: &Arc<Self>,
@@ -208,7 +223,9 @@ impl Process {
         let stop_token = CancellationToken::new();
         let abort_token = CancellationToken::new();
         let copies = [fds[0].try_clone()?, fds[1].try_clone()?];
-        let future = self.worker_future(spec.clone(), copies, stop_token.clone());
+        let unknown_names = UnknownNames::default();
+        let future =
+            self.worker_future(spec.clone(), copies, unknown_names.clone(), stop_token.clone());
 
         let process = self.clone();
         let id = task.clone();
@@ -219,7 +236,7 @@ impl Process {
             }
         };
 
-        let worker = Worker { spec, fds, stop_token, abort_token };
+        let worker = Worker { spec, fds, unknown_names, stop_token, abort_token };
         let mut workers = self.workers.lock();
         if let Some(previous) = workers.insert(task, worker) {
             previous.stop(false);
@@ -232,6 +249,7 @@ impl Process {
         &self,
         spec: WorkerSpec,
         fds: [OwnedFd; 2],
+        unknown_names: UnknownNames,
         stop: CancellationToken,
     ) -> WorkerFuture {
         match spec {
@@ -240,7 +258,7 @@ impl Process {
                 let catalog = self.catalog.clone();
                 let cache = self.cache.clone();
                 Box::pin(async move {
-                    Ok(serve(udp.into(), tcp.into(), scope, catalog, cache, stop).await?)
+                    Ok(serve(udp.into(), tcp.into(), scope, catalog, cache, unknown_names, stop).await?)
                 })
             }
             WorkerSpec::Relay(relay) => {

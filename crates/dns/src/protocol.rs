@@ -22,6 +22,8 @@ use crate::zone::{Zone, ZoneChange};
 pub enum Request {
     /// Returns the server [`Status`].
     Status,
+    /// Returns [`Response::unknown_names`].
+    UnknownNames,
     /// Replaces the zone for a network. `version` identifies the new contents.
     Zone { network: String, version: u64, zone: Zone },
     /// Applies an incremental update to a zone. Rejected unless the zone is at `base_version`.
@@ -58,6 +60,8 @@ pub struct Response {
     pub error: Option<String>,
     /// Server status, set in response to [`Request::Status`].
     pub status: Option<Status>,
+    /// The names that containers have recently looked up in vain, by task.
+    pub unknown_names: BTreeMap<String, Vec<String>>,
 }
 
 /// Current state of the DNS server.

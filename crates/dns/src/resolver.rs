@@ -21,6 +21,7 @@ use crate::cache::Cache;
 use crate::catalog::Catalog;
 use crate::forward::{forward, read_message, write_message};
 use crate::handler::{Decision, Transport, error_response, handle_query};
+use crate::unknown_names::UnknownNames;
 
 /// Maximum number of concurrent forwarded queries per container, which bounds sockets and memory
 /// (64 KiB per query). Excess queries receive `REFUSED`, so clients try their next server instead
@@ -84,6 +85,7 @@ struct Resolver {
     catalog: Catalog,
     cache: Cache,
     forward_permits: Semaphore,
+    unknown_names: UnknownNames,
 }
 
 /// Serves DNS for a container until `stop` is canceled, then waits for in-flight queries, which
@@ -95,6 +97,7 @@ pub async fn serve(
     scope: Scope,
     catalog: Catalog,
     cache: Cache,
+    unknown_names: UnknownNames,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
     let udp = udp
@@ -109,7 +112,7 @@ pub async fn serve(
 
     let upstreams = scope.upstreams.as_slice().into();
     let forward_permits = Semaphore::new(MAX_FORWARDS);
-    let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits });
+    let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits, unknown_names });
 
     let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     // Abort in-flight queries if the future is dropped.
@@ -151,7 +154,17 @@ impl Resolver {
     fn decide(&self, query: &[u8], transport: Transport) -> Decision {
         QUERY_COUNT.fetch_add(1, Ordering::Relaxed);
         let zones = self.catalog.visible_zones(&self.scope.stack, &self.scope.networks);
-        handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng())
+        let decision = handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng());
+
+        let is_unknown = match &decision {
+            Decision::Reply(reply) => is_nxdomain(reply),
+            Decision::Forward => true,
+            Decision::Drop => false,
+        };
+        if is_unknown {
+            self.unknown_names.record(query, Instant::now());
+        }
+        decision
     }
 
     /// Forwards a query upstream. Converts `NXDOMAIN` to `SERVFAIL` until the zones for all

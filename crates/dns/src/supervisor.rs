@@ -121,6 +121,11 @@ impl Supervisor {
         self.with_state(SupervisorState::query_count).await
     }
 
+    /// Returns the names that containers have recently looked up in vain, by task.
+    pub async fn unknown_names(&self) -> io::Result<std::collections::BTreeMap<String, Vec<String>>> {
+        self.with_state(SupervisorState::unknown_names).await
+    }
+
     /// Waits until the server exits unexpectedly.
     pub async fn wait_for_exit(&self) {
         self.process_exited.notified().await;

@@ -72,7 +72,7 @@ pub enum FetchError {
     #[error(
         "{registry_error}; no node has a copy that an operator of this stack is allowed to use \
          (see \
-         'swarmctl client create --image' and --with-registry-auth)"
+         'swarmctl client create --image', --with-registry-auth and 'stack follow --registry-auth')"
     )]
     Restricted { registry_error: ImageError },
     #[error("no reachable node has the image {0}, and the pull policy is never")]

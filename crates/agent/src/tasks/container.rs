@@ -64,6 +64,7 @@ pub use self::docker_sockets::DockerSockets;
 use self::create::CreateError;
 pub use self::error::SpecError;
 use self::observe::Observer;
+pub use self::observe::UnknownNamesCache;
 pub use self::trial::{Trial, TrialEnd, Trials};
 
 /// Creates the task controllers of this node.
@@ -84,6 +85,7 @@ pub struct NodeContext {
     pub create_limit: ConcurrencyLimit,
     /// Separate from `create_limit`, so that removing a large service does not delay new tasks.
     pub remove_limit: ConcurrencyLimit,
+    pub unknown_names: UnknownNamesCache,
 }
 
 impl NodeExecutor {
@@ -385,6 +387,10 @@ impl Controller for ContainerController {
 
     fn observations(&self) -> Option<TaskObservations> {
         self.current_observations()
+    }
+
+    fn observe_failure(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.observe_last_names())
     }
 
     fn observations_changed(&self, reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {

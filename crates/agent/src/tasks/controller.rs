@@ -119,6 +119,10 @@ pub trait Controller: Send + Sync + 'static {
     fn observations(&self) -> Option<TaskObservations> {
         None
     }
+    /// Adds the evidence of a failed container that is lost when its networks are released.
+    fn observe_failure(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
     /// Observes the running container until [`Self::observations`] differs from `reported`.
     fn observations_changed(&self, _reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())

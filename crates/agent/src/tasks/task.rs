@@ -546,6 +546,9 @@ impl TaskActor {
         }
 
         let state = failure_state(self.status.state());
+        if state == TaskState::Failed {
+            self.controller.observe_failure().await;
+        }
         self.status.err = error.clone();
         self.transition(state, &error).await;
     }

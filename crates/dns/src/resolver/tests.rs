@@ -41,7 +41,7 @@ fn start_resolver(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
     let scope = Scope { networks: vec!["net1".into()], upstreams, internal, ..Scope::default() };
     let cancel = CancellationToken::new();
     let task =
-        tokio::spawn(serve(udp, tcp, scope, catalog.clone(), Cache::default(), cancel.clone()));
+        tokio::spawn(serve(udp, tcp, scope, catalog.clone(), Cache::default(), Default::default(), cancel.clone()));
     TestResolver { address, catalog, cancel, task }
 }
 

@@ -77,6 +77,12 @@ impl Process {
         Ok(response.status.map_or(0, |status| status.query_count))
     }
 
+    /// Returns the names that containers have recently looked up in vain, by task.
+    pub fn unknown_names(&mut self) -> io::Result<BTreeMap<String, Vec<String>>> {
+        let (response, _) = self.client.call(&Request::UnknownNames, &[])?;
+        Ok(response.unknown_names)
+    }
+
     /// Returns whether the control connection still works.
     pub fn is_connected(&mut self) -> bool {
         self.client.call(&Request::Status, &[]).is_ok()

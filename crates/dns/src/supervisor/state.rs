@@ -6,7 +6,7 @@
 //! server keeps serving a task until all of the task's zones are loaded; the new server then takes
 //! over the same sockets.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -156,6 +156,13 @@ impl SupervisorState {
     /// Returns the total query count of all running servers.
     pub fn query_count(&mut self) -> io::Result<u64> {
         self.processes.iter_mut().map(Process::query_count).sum()
+    }
+
+    /// Returns the names that containers have recently looked up in vain, by task.
+    pub fn unknown_names(&mut self) -> io::Result<BTreeMap<String, Vec<String>>> {
+        // During an upgrade, one of the servers may not know the request.
+        let [process] = self.processes.as_mut_slice() else { return Ok(BTreeMap::new()) };
+        process.unknown_names()
     }
 
     /// Verifies that all servers are connected and up to date.

@@ -1,15 +1,16 @@
 //! Observes the application in a running task: its sockets, OOM kills of its child processes, CPU
-//! throttling and full mounts. The managers derive problems from the result.
+//! throttling, full mounts and unknown names. The managers derive problems from the result.
 //!
 //! Every change is a write to the replicated store, so the observations are conditions that change
-//! rarely, and not measurements. A task without ports, limits and mounts is never sampled.
+//! rarely, and not measurements. Ports, limits and mounts are read only for tasks that have them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_api::{ListeningSockets, Task, TaskObservations};
 use swarm_engine::cgroup::usage::Throttling;
 use swarm_engine::{Phase, Pressure, PressureSources};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ContainerController;
 
@@ -18,6 +19,8 @@ use super::ContainerController;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 const INTERVAL_DIVISOR: u32 = 8;
+/// Timeout for reading the lookups of a task that has failed.
+const LAST_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without a further OOM kill after which the earlier ones are no longer reported.
 const OOM_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// Minimum time over which throttling is measured. Healthy applications have shorter bursts.
@@ -26,6 +29,12 @@ const THROTTLING_WINDOW: Duration = Duration::from_secs(20);
 const CPU_PERIOD: Duration = Duration::from_millis(100);
 /// Percentage of a window that must consist of throttled periods.
 const THROTTLED_PERCENT: u32 = 75;
+
+/// The unknown names of all tasks of the node, which one request to the DNS server returns.
+#[derive(Default)]
+pub struct UnknownNamesCache(tokio::sync::Mutex<Option<(Instant, NamesByTask)>>);
+
+type NamesByTask = BTreeMap<String, Vec<String>>;
 
 /// Turns the samples of one task into observations. Performs no I/O.
 #[derive(Debug, Default)]
@@ -93,7 +102,7 @@ impl ContainerController {
         };
         let has_mounts = self.task.container().is_some_and(|spec| !spec.mounts.is_empty());
         let has_limits = sources != PressureSources::default() || has_mounts;
-        if !has_limits && !self.serves_ports() {
+        if !has_limits && !self.has_sandbox() {
             return std::future::pending().await;
         }
 
@@ -102,6 +111,7 @@ impl ContainerController {
             sleep(interval).await;
 
             self.observe_sockets().await;
+            self.observe_names(interval).await;
             if has_limits {
                 self.observe_pressure(sources).await;
             }
@@ -120,6 +130,25 @@ impl ContainerController {
         let sockets = self.connections().listening_sockets().await?;
         self.observer.lock().current.listening = Some(sockets.clone());
         Some(sockets)
+    }
+
+    /// Records the lookups of a task that has failed. A stalled DNS server must not delay the report
+    /// of the failure.
+    pub(super) async fn observe_last_names(&self) {
+        let _ = timeout(LAST_NAMES_TIMEOUT, self.observe_names(Duration::ZERO)).await;
+    }
+
+    /// Records the names that the task has looked up in vain, as they were at most `max_age` ago.
+    async fn observe_names(&self, max_age: Duration) {
+        let mut cache = self.node.unknown_names.0.lock().await;
+        if cache.as_ref().is_none_or(|(read_at, _)| read_at.elapsed() >= max_age) {
+            // Other checks report a DNS server that does not respond.
+            let names = self.node.networks.sandboxes().dns().unknown_names().await;
+            *cache = Some((Instant::now(), names.unwrap_or_default()));
+        }
+
+        let names = cache.as_ref().and_then(|(_, by_task)| by_task.get(&self.task.id));
+        self.observer.lock().current.unknown_names = names.cloned().unwrap_or_default();
     }
 
     async fn observe_pressure(&self, sources: PressureSources) {

@@ -1,9 +1,8 @@
 //! Selects the remedy for a failed task from what is known about it.
 
-use std::collections::BTreeSet;
-
 use swarm_api::object::Stored;
-use swarm_api::stack::{stack_of, strip_prefix};
+use swarm_api::stack::stack_of;
+use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
@@ -22,33 +21,37 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
         return format!("the mount {path} was full: free space in it, or enlarge it");
     }
 
-    let has_exited_early = task.running_since.is_none();
-    if let Some(sockets) = &observations.listening
-        && let Some(port) = task.required_ports.iter().find(|port| !sockets.accepts(**port))
-        && has_exited_early
-        && !sockets.addresses.is_empty()
-    {
-        return format!("make the application listen on 0.0.0.0:{port}");
+    if let Some((host, other)) = unreachable_peer(view, service, task) {
+        let other = other.name();
+        return format!(
+            "it has looked up {host}, but shares no network with {other}: attach both to one network"
+        );
+    }
+
+    if let Some(port) = missed_port(task) {
+        return format!(
+            "make the application listen on 0.0.0.0:{port}; if it only starts slowly, raise \
+             --update-ready-timeout or update_config.x-ready-timeout"
+        );
     }
     if task.state() == TaskState::Complete {
         return "keep the process in the foreground; if it is meant to exit, set the restart \
                 condition to on-failure or run it as a job"
             .to_owned();
     }
+    format!("correct what the error or 'swarmctl service logs {name}' names")
+}
 
-    let mut remedy = format!("correct the error in 'swarmctl service logs {name}'");
-    if has_exited_early && !task.required_ports.is_empty() {
-        remedy += "; if the application only starts slowly, raise --update-ready-timeout or \
-                   update_config.x-ready-timeout";
+/// Returns the required port for which the task has waited in vain until its deadline.
+fn missed_port(task: &Task) -> Option<u32> {
+    let created_at = UnixTime::from(task.meta?.created_at?);
+    let ended_at = UnixTime::from(task.status.as_ref()?.timestamp?);
+    if ended_at < created_at + to_std(task.ready_timeout.as_ref()?) {
+        return None;
     }
-    if let Some((host, other)) = unreachable_peer(view, service) {
-        remedy += &format!(
-            "; the service refers to {host}, which it cannot resolve because it shares no network \
-             with {}: attach both to one network",
-            other.name()
-        );
-    }
-    remedy
+
+    let sockets = task.listening()?;
+    task.required_ports.iter().copied().find(|port| !sockets.accepts(*port))
 }
 
 /// Returns the remedy for a task whose processes were killed for lack of memory.
@@ -64,31 +67,26 @@ pub fn for_memory(task: &Task) -> String {
     }
 }
 
-/// Returns a name in the variables or arguments of `service` that belongs to a service on other
-/// networks, and that service. Healthy services often have such names, for example from a shared
-/// env file, so this only explains a failure.
-fn unreachable_peer<'v>(view: &'v View, service: &Service) -> Option<(&'v str, &'v Service)> {
-    let container = service.spec.as_ref()?.container()?;
-    let values = container.env.iter().filter_map(|entry| Some(entry.split_once('=')?.1));
-    let arguments = container.command.iter().chain(&container.args).map(String::as_str);
-    let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-';
-    let words: BTreeSet<&str> =
-        values.chain(arguments).flat_map(|text| text.split(is_separator)).collect();
-
+/// Returns a name that `task` has looked up in vain and that belongs to a service on other networks,
+/// and that service.
+pub fn unreachable_peer<'a>(
+    view: &'a View,
+    service: &Service,
+    task: &'a Task,
+) -> Option<(&'a str, &'a Service)> {
     let stack = stack_of(service);
-    for other in view.all::<Service>().filter(|other| other.id != service.id && !other.is_job()) {
-        let alias = strip_prefix(other.name(), stack).filter(|_| stack_of(other) == stack);
-        let mut names = [Some(other.name()), alias].into_iter().flatten();
-        if let Some(name) = names.find(|name| words.contains(name))
-            && !shares_network(service, other)
-        {
-            return Some((name, other));
+    for host in &task.observations()?.unknown_names {
+        let in_stack = view.by_name::<Service>(&format!("{stack}_{host}"));
+        let Some(other) = in_stack.or_else(|| view.by_name::<Service>(host)) else { continue };
+
+        // On a shared network, the name is unknown only until the service has a task.
+        let mut networks = other.networks().iter();
+        let is_reachable = networks.any(|network| {
+            task.networks.iter().any(|attachment| attachment.network_id == network.target)
+        });
+        if !is_reachable && other.id != service.id {
+            return Some((host, other));
         }
     }
     None
-}
-
-fn shares_network(service: &Service, other: &Service) -> bool {
-    let is_shared = |target: &str| other.networks().iter().any(|network| network.target == target);
-    service.networks().iter().any(|network| is_shared(&network.target))
 }

@@ -27,12 +27,18 @@ const CPU_THROTTLED: Kind = Kind::new(
 const MOUNT_FULL: Kind =
     Kind::new("mount-full", Severity::Error, "A volume or another mount of a task is full.");
 
+const PEER_ON_OTHER_NETWORK: Kind = Kind::new(
+    "peer-on-other-network",
+    Severity::Warning,
+    "Within the last five minutes, a task has looked up a service that is on none of its networks.",
+);
+
 /// Reports each symptom once per service, for the first task that has it.
 pub struct Applications;
 
 impl Check<View> for Applications {
     fn kinds(&self) -> &'static [Kind] {
-        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL]
+        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL, PEER_ON_OTHER_NETWORK]
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
@@ -49,6 +55,7 @@ impl Check<View> for Applications {
             check_memory(service, &tasks, report);
             check_cpu(service, &tasks, report);
             check_mounts(service, &tasks, report);
+            check_names(view, service, &tasks, report);
         }
     }
 }
@@ -123,6 +130,23 @@ fn check_mounts(service: &Service, tasks: &[&Task], report: &mut Report) {
             .add(&MOUNT_FULL, Object::of(service), cause, "free space in it, or enlarge it")
             .log_of(&task.id)
             .redacted(format!("a mount of {} is full", task.slot_name()));
+        return;
+    }
+}
+
+fn check_names(view: &View, service: &Service, tasks: &[&Task], report: &mut Report) {
+    for task in tasks {
+        let Some((host, other)) = remedy::unreachable_peer(view, service, task) else { continue };
+
+        let cause = format!(
+            "{} cannot resolve {host}, because it shares no network with {}",
+            task.slot_name(),
+            other.name()
+        );
+        report
+            .add(&PEER_ON_OTHER_NETWORK, Object::of(service), cause, "attach both to one network")
+            .log_of(&task.id)
+            .caused_by(&CRASH_LOOP, &service.id);
         return;
     }
 }

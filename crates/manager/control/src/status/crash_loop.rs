@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{RestartCondition, Service, Task, TaskState, TerminationReason, defaults, slot};
 use swarm_raft_store::View;

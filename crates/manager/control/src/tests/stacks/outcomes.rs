@@ -177,6 +177,7 @@ fn observations_of_a_running_task_become_problems() {
             oom_kills: 2,
             cpu_throttled: true,
             full_mounts: vec!["/data".into()],
+            unknown_names: vec!["web".into(), "nobody".into()],
             listening: None,
         });
     });
