@@ -45,6 +45,22 @@ pub struct ServiceBuild {
     pub input_digest: Option<String>,
 }
 
+/// Gives `spec` the image of the existing service instead of building one, and returns its
+/// reference. Returns `None` if the service is new.
+pub fn keep_deployed_image(spec: &mut ServiceSpec, existing: &[Service]) -> Option<String> {
+    let stored = existing.iter().find(|service| service.spec_name() == spec.name())?;
+    let image = PinnedImage::from_spec(stored.spec.as_ref()?)?;
+    image.apply(spec);
+
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    for key in [IMAGE_LABEL, BUILD_LABEL] {
+        if let Some(value) = stored.labels().and_then(|labels| labels.get(key)) {
+            labels.insert(key.to_owned(), value.clone());
+        }
+    }
+    Some(image.reference)
+}
+
 /// The images that a deployment builds.
 pub struct StackBuilds<'a> {
     /// A client with the admin role, which builds and pushes require.

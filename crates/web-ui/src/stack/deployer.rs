@@ -9,12 +9,9 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use prost::Message;
-use swarm_api::object::Stored;
-use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{Service, ServiceSpec};
-use swarm_client::deploy::{BUILD_LABEL, DeployError, Pipeline, ResolveImage};
+use swarm_api::Service;
+use swarm_client::deploy::{DeployError, Pipeline, ResolveImage, keep_deployed_image};
 use swarm_client::frontend::{Frontend, Unattended};
-use swarm_client::image::PinnedImage;
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client};
 use swarm_rpc::{ApplyStackRequest, GetStackResponse, StackResult};
@@ -180,7 +177,7 @@ pub(super) fn keep_built_images(
     for build in &stack.builds {
         let spec =
             stack.spec.services.get_mut(build.index).and_then(|service| service.spec.as_mut());
-        let image = spec.and_then(|spec| keep_image(spec, existing));
+        let image = spec.and_then(|spec| keep_deployed_image(spec, existing));
         let image = image.ok_or_else(|| DraftError::Build(build.location.clone()))?;
         stack.warnings.push(format!(
             "{}: the service keeps its image {image}; to use another image, remove build",
@@ -188,19 +185,4 @@ pub(super) fn keep_built_images(
         ));
     }
     Ok(())
-}
-
-/// Copies the image of the existing service to `spec`, and returns its reference.
-fn keep_image(spec: &mut ServiceSpec, existing: &[Service]) -> Option<String> {
-    let stored = existing.iter().find(|service| service.spec_name() == spec.name())?;
-    let image = PinnedImage::from_spec(stored.spec.as_ref()?)?;
-    image.apply(spec);
-
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-    for key in [IMAGE_LABEL, BUILD_LABEL] {
-        if let Some(value) = stored.labels().and_then(|labels| labels.get(key)) {
-            labels.insert(key.to_owned(), value.clone());
-        }
-    }
-    Some(image.reference)
 }

@@ -5,8 +5,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_client::build::LocalContexts;
 use swarm_client::deploy::{
-    DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
-};
+    DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds, keep_deployed_image};
 use swarm_client::stack::StackChange;
 use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
@@ -107,9 +106,13 @@ impl DeployFlags {
     async fn prepare(
         &self,
         client: &Client,
-        request: ApplyStackRequest,
+        mut request: ApplyStackRequest,
         services: &[ServiceBuild],
     ) -> Result<ApplyStackRequest> {
+        if self.change.dry_run && !self.no_build && !services.is_empty() {
+            assume_unchanged_builds(client, &mut request, services).await?;
+        }
+
         let output = if self.change.quiet { ProgressOutput::Quiet } else { ProgressOutput::Stdout };
 
         let builds = StackBuilds {
@@ -145,3 +148,26 @@ impl DeployFlags {
         Ok(request)
     }
 }
+
+/// Gives the services with a `build` section their deployed images, because a dry run builds none.
+async fn assume_unchanged_builds(
+    client: &Client,
+    request: &mut ApplyStackRequest,
+    builds: &[ServiceBuild],
+) -> Result<()> {
+    let stack = request.spec.get_or_insert_default();
+    let existing = super::list_stack_services(client, &stack.name).await?;
+
+    for build in builds {
+        let spec = stack.services.get_mut(build.index).and_then(|service| service.spec.as_mut());
+        if spec.and_then(|spec| keep_deployed_image(spec, &existing)).is_some() {
+            print_warnings(&[format!(
+                "{}: a dry run does not build: the deployment also updates the service if its \
+                 image changes",
+                build.location
+            )]);
+        }
+    }
+    Ok(())
+}
+
