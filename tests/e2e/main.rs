@@ -75,6 +75,7 @@ mod network_connect;
 mod node_faults;
 mod notifications;
 mod one_off;
+mod outcomes;
 mod package;
 mod parity;
 mod placement;

@@ -71,10 +71,9 @@ impl Outcome {
     pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");
         let error = self.stderr.trim_end().to_owned();
-        assert!(
-            !error.is_empty() && !error.contains('\n'),
-            "expected one line on stderr: {self:#?}"
-        );
+        // Indented lines are the log and the remedy of a failed task.
+        let errors = error.lines().filter(|line| !line.starts_with("    "));
+        assert_eq!(errors.count(), 1, "expected one error on stderr: {self:#?}");
         error
     }
 }

@@ -20,8 +20,8 @@ const MAX_LINE_BYTES: usize = 400;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
-    /// Returns the last lines of a task's log, escaped and shortened. They supplement another
-    /// message, so a log that is gone, unreachable or denied yields no lines instead of an error.
+    /// Returns the last lines of a task's log, escaped, shortened and without repetitions. They
+    /// supplement another message, so a log that is gone, unreachable or denied yields no lines.
     pub async fn last_log_lines(&self, task_id: &str) -> Vec<String> {
         let mut lines = Vec::new();
         if !task_id.is_empty() {
@@ -45,6 +45,10 @@ impl Client {
                 let text = String::from_utf8_lossy(&message.data);
                 let mut line = escape_single_line(text.trim_end()).into_owned();
                 truncate_middle(&mut line, MAX_LINE_BYTES);
+
+                if lines.last() == Some(&line) {
+                    continue;
+                }
 
                 // A node is not trusted to respect the tail.
                 if lines.len() == usize::from(MAX_LINES) {

@@ -189,7 +189,9 @@ pub fn report(error: &Error) -> ExitCode {
     }
 
     for line in format!("{error:#}").lines() {
-        crate::output::diagnostic(format_args!("error: {line}"));
+        // An indented line belongs to the error above it.
+        let prefix = if line.starts_with("    ") { "" } else { "error: " };
+        crate::output::diagnostic(format_args!("{prefix}{line}"));
     }
     ExitCode::FAILURE
 }

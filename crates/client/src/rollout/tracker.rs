@@ -245,6 +245,10 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     swarm_api::time::to_std_or(monitor, defaults::UPDATE_MONITOR)
 }
 
+fn is_awaiting_ports(task: &Task) -> bool {
+    task.state() == TaskState::Starting && !task.required_ports.is_empty()
+}
+
 /// Describes a slot, unless its task is being stopped by a scale-down.
 fn slot_status((number, node): (u64, &str), tasks: &[&Task]) -> Option<Slot> {
     let (task, previous) = tasks.split_first()?;
@@ -257,6 +261,7 @@ fn slot_status((number, node): (u64, &str), tasks: &[&Task]) -> Option<Slot> {
 
     // Fall back to the failure of the previous task, which explains the restart.
     let reason = match (task.status_reason(), previous.iter().find(|task| task.has_failed())) {
+        ("", _) if is_awaiting_ports(task) => task.pending_reason(),
         ("", Some(failed)) if task.state() < TaskState::Running => failed.failure_reason(),
         (reason, _) => reason.to_owned(),
     };

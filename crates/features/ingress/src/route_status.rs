@@ -138,6 +138,21 @@ fn proxy_warnings(view: &View) -> Vec<String> {
     warnings.take(MAX_PROXY_WARNINGS).collect()
 }
 
+/// Returns why a route that has endpoints responds with status 502, if its tasks do not listen.
+fn closed_port_warning(view: &View, service: &Service, status: &RouteStatus) -> Option<String> {
+    let port = status.route.as_ref()?.port;
+    if status.state() != RouteState::Ready || !service.routed_ports().contains(&port) {
+        return None;
+    }
+
+    let running = view.tasks_by_service(service.id()).filter(|task| {
+        task.should_run() && task.state() == swarm_api::TaskState::Running
+    });
+    let sockets = running.filter_map(Task::listening).find(|sockets| sockets.rejects(port))?;
+    let actual = sockets.describe();
+    Some(format!("requests receive status 502: a task listens on {actual}, not on 0.0.0.0:{port}"))
+}
+
 fn label_warnings(service: &Service) -> &[String] {
     service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
 }
@@ -193,7 +208,8 @@ pub async fn list(
     for service in services {
         for mut status in inspector.statuses(service, now, request.include_endpoints) {
             let name = status.route.as_ref().map(HttpRoute::name).unwrap_or_default();
-            let own = route_warnings(service, &status);
+            let mut own = route_warnings(service, &status);
+            own.extend(closed_port_warning(&view, service, &status));
             response.warnings.extend(own.iter().map(|warning| format!("route {name}: {warning}")));
             status.warnings =
                 [own.as_slice(), label_warnings(service), of_proxies.as_slice()].concat();

@@ -1,0 +1,167 @@
+//! Deployments report their real outcome, and failing applications are explained.
+
+use support::{Cluster, GitServer, Outcome, Registry, busybox, cases, eventually};
+use tempfile::TempDir;
+
+struct Fixture {
+    cluster: Cluster,
+    /// The Compose files, and the certificates of registries.
+    dir: TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("failed to create temp directory");
+        let flags = format!("--registry-certs {}", dir.path().display());
+        Self { cluster: Cluster::with_flags(1, 0, &flags), dir }
+    }
+
+    fn ctl(&self, args: &str) -> Outcome {
+        self.cluster.shell("m1", &format!("swarmctl {args}"))
+    }
+
+    fn deploy(&self, stack: &str, flags: &str, compose: &str) -> Outcome {
+        let file = self.dir.path().join("compose.yaml");
+        std::fs::write(&file, compose).expect("failed to write the Compose file");
+        self.ctl(&format!("stack deploy {flags} -c {} {stack}", file.display()))
+    }
+
+    fn release(&self, script: &str, ready_timeout: &str) -> Outcome {
+        self.deploy("shop", "-q", &web("busybox", script, ready_timeout))
+    }
+}
+
+/// Returns a Compose file whose service runs `script`, publishes port 80, and is rolled back if an
+/// update fails.
+fn web(image: &str, script: &str, ready_timeout: &str) -> String {
+    format!(
+        "services:
+  web:
+    image: {image}
+    command: [sh, -c, '{script}']
+    stop_signal: KILL
+    ports: ['80']
+    deploy:
+      update_config:
+        order: start-first
+        failure_action: rollback
+        monitor: 1s
+        x-ready-timeout: {ready_timeout}
+      rollback_config: {{monitor: 0s}}
+"
+    )
+}
+
+#[test]
+#[ignore = "needs root, docker-registry, git"]
+fn deployments_and_applications_report_their_failures() {
+    cases!(
+        Fixture::new(),
+        [
+            release_must_listen_and_rollback_skips_failures,
+            followed_stack_uses_a_private_registry_and_reports_a_failed_commit,
+            doctor_names_each_fault_once,
+        ]
+    );
+}
+
+fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
+    f.release("httpd -f -p 80", "2m").ok();
+    eventually("the port is served", || {
+        let outcome = f.ctl("doctor shop");
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stdout) }
+    });
+    let serving = || f.ctl("service ps -q --filter desired-state=running shop_web").ok();
+    let first = serving();
+
+    let error = f.release("echo only localhost; httpd -f -p 127.0.0.1:80", "1s").failure();
+    assert!(error.contains("it listens on 127.0.0.1:80"), "{error}");
+    assert!(error.contains("| only localhost") && error.contains("0.0.0.0:80"), "{error}");
+    assert_eq!(serving(), first);
+    assert_eq!(f.ctl("stack ls --format '{{.Result}}'").ok(), "rolled back");
+    assert!(f.ctl("doctor").stdout.contains("stack shop: revision 2 rolled back"));
+    assert!(f.ctl("service logs shop_web").ok().contains("only localhost"));
+    assert_eq!(f.ctl("service logs --until 1h shop_web").ok(), "");
+
+    // The start takes longer than a task waits for a port that may be unused.
+    f.release("sleep 7; httpd -f -p 80", "2m").ok();
+    f.ctl("stack rollback -q shop").ok();
+    let history = f.ctl("stack history --format '{{.Action}}: {{.Result}}' shop").ok();
+    assert_eq!(
+        history,
+        "rollback to 1: succeeded\ndeploy: succeeded\ndeploy: rolled back\ndeploy: succeeded"
+    );
+    assert_eq!(f.ctl("doctor shop").ok(), "shop: healthy");
+    f.ctl("stack rm shop").ok();
+}
+
+fn followed_stack_uses_a_private_registry_and_reports_a_failed_commit(f: &Fixture) {
+    let git = GitServer::start(&f.cluster, "m1");
+    let registry = Registry::start(&f.cluster, "m1");
+    let private = registry.start_auth_endpoint();
+    registry.push(&busybox(), "team/app", "1");
+    let certificates = f.dir.path().join(&private.address);
+    std::fs::create_dir(&certificates).unwrap();
+    std::fs::write(certificates.join("ca.crt"), &private.certificate_pem).unwrap();
+
+    let login = serde_json::json!({"auths": {
+        &private.address: {"username": "user", "password": "pass"},
+    }});
+    for (name, data) in [("git", GitServer::CREDENTIALS.to_owned()), ("login", login.to_string())] {
+        f.cluster.shell("m1", &format!("echo '{data}' | swarmctl secret create {name} -")).ok();
+    }
+
+    let image = format!("{}/team/app:1", private.address);
+    git.push("blog", &web(&image, "httpd -f -p 80", "2m"));
+    let url = git.http_url("blog");
+    f.ctl(&format!("stack follow -q --credentials git --registry-auth login blog {url}")).ok();
+    let status = || f.ctl("stack ls --format '{{.Sync}}, {{.Result}}'").ok();
+    assert_eq!(status(), "synced, succeeded");
+
+    git.push("blog", &web(&image, "exit 3", "2m"));
+    f.ctl("stack sync -q blog").failure();
+    assert_eq!(status(), "failed, rolled back");
+    let report = f.ctl("doctor blog").stdout;
+    assert!(report.starts_with("blog: 1 problem") && report.contains("exit (3)"), "{report}");
+
+    git.push("blog", &web(&image, "httpd -f -p 80", "2m"));
+    f.ctl("stack sync -q blog").ok();
+    assert_eq!(status(), "synced, succeeded");
+    f.ctl("stack rm blog").ok();
+}
+
+const FAULTS: &str = "
+x-task: &task {image: busybox, stop_signal: KILL, deploy: {restart_policy: {delay: 500ms}}}
+services:
+  db: {<<: *task, command: httpd -f -p 80, networks: [back], ports: ['80'], mem_limit: 64m}
+  lookup: {<<: *task, command: [sh, -c, 'nslookup db; sleep 1000']}
+  local: {<<: *task, command: 'httpd -f -p 127.0.0.1:80', ports: ['80']}
+  child: {<<: *task, command: [sh, -c, 'tail /dev/zero; sleep 1000'], mem_limit: 16m}
+  full: {<<: *task, command: [sh, -c, 'cat /dev/zero >/d/f; sleep 1000'], tmpfs: ['/d:size=1m']}
+  migrate: {<<: *task, command: [sh, -c, 'echo no such table; exit 1']}
+  app:
+    <<: *task
+    command: sleep 1000
+    depends_on: {migrate: {condition: service_completed_successfully}}
+networks: {back: {}}
+";
+
+fn doctor_names_each_fault_once(f: &Fixture) {
+    f.deploy("f", "-d", FAULTS).ok();
+    let expected = [
+        "f: 5 problems",
+        "f_lookup.1 cannot resolve db, because it shares no network with f_db",
+        "it listens on 127.0.0.1:80",
+        "f_child.1 keeps running, but is out of memory",
+        "the mount /d of f_full.1 is full",
+        "this blocks f_app\n    | no such table",
+    ];
+    eventually("doctor names all faults", || {
+        let report = f.ctl("doctor f").stdout;
+        if expected.iter().all(|text| report.contains(text)) { Ok(()) } else { Err(report) }
+    });
+
+    assert_eq!(f.ctl("doctor f_db").ok(), "f_db: healthy");
+    assert!(f.ctl("explain f_app").ok().contains("no such table"));
+    assert!(f.ctl("explain f").ok().contains("revision 1: failed"));
+}
