@@ -87,7 +87,15 @@ fn run_resolver(udp: UdpSocket, tcp: TcpListener, shutdown: CancellationToken) -
     let networks = vec!["n1".to_owned(), "n2".to_owned()];
     let scope = Scope { networks, ..Scope::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(serve(udp, tcp, scope, catalog, Cache::default(), Default::default(), shutdown))?)
+    Ok(runtime.block_on(serve(
+        udp,
+        tcp,
+        scope,
+        catalog,
+        Cache::default(),
+        Default::default(),
+        shutdown,
+    ))?)
 }
 
 fn zone(name: &str) -> Zone {

@@ -258,7 +258,8 @@ impl Process {
                 let catalog = self.catalog.clone();
                 let cache = self.cache.clone();
                 Box::pin(async move {
-                    Ok(serve(udp.into(), tcp.into(), scope, catalog, cache, unknown_names, stop).await?)
+                    Ok(serve(udp.into(), tcp.into(), scope, catalog, cache, unknown_names, stop)
+                        .await?)
                 })
             }
             WorkerSpec::Relay(relay) => {

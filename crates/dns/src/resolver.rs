@@ -112,7 +112,8 @@ pub async fn serve(
 
     let upstreams = scope.upstreams.as_slice().into();
     let forward_permits = Semaphore::new(MAX_FORWARDS);
-    let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits, unknown_names });
+    let resolver =
+        Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits, unknown_names });
 
     let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     // Abort in-flight queries if the future is dropped.

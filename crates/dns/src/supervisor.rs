@@ -122,7 +122,9 @@ impl Supervisor {
     }
 
     /// Returns the names that containers have recently looked up in vain, by task.
-    pub async fn unknown_names(&self) -> io::Result<std::collections::BTreeMap<String, Vec<String>>> {
+    pub async fn unknown_names(
+        &self,
+    ) -> io::Result<std::collections::BTreeMap<String, Vec<String>>> {
         self.with_state(SupervisorState::unknown_names).await
     }
 

@@ -40,8 +40,15 @@ fn start_resolver(upstreams: Vec<SocketAddr>, internal: bool) -> TestResolver {
     catalog.set_zone("net1", zone);
     let scope = Scope { networks: vec!["net1".into()], upstreams, internal, ..Scope::default() };
     let cancel = CancellationToken::new();
-    let task =
-        tokio::spawn(serve(udp, tcp, scope, catalog.clone(), Cache::default(), Default::default(), cancel.clone()));
+    let task = tokio::spawn(serve(
+        udp,
+        tcp,
+        scope,
+        catalog.clone(),
+        Cache::default(),
+        Default::default(),
+        cancel.clone(),
+    ));
     TestResolver { address, catalog, cancel, task }
 }
 

@@ -145,9 +145,9 @@ fn closed_port_warning(view: &View, service: &Service, status: &RouteStatus) -> 
         return None;
     }
 
-    let running = view.tasks_by_service(service.id()).filter(|task| {
-        task.should_run() && task.state() == swarm_api::TaskState::Running
-    });
+    let running = view
+        .tasks_by_service(service.id())
+        .filter(|task| task.should_run() && task.state() == swarm_api::TaskState::Running);
     let sockets = running.filter_map(Task::listening).find(|sockets| sockets.rejects(port))?;
     let actual = sockets.describe();
     Some(format!("requests receive status 502: a task listens on {actual}, not on 0.0.0.0:{port}"))

@@ -5,7 +5,8 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_client::build::LocalContexts;
 use swarm_client::deploy::{
-    DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds, keep_deployed_image};
+    DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds, keep_deployed_image,
+};
 use swarm_client::stack::StackChange;
 use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
@@ -170,4 +171,3 @@ async fn assume_unchanged_builds(
     }
     Ok(())
 }
-

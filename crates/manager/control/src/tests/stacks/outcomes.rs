@@ -88,100 +88,103 @@ const PAUSE: FailureAction = FailureAction::FailurePause;
 #[test]
 fn success_needs_the_monitor_period() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", PAUSE, 1).await;
-    assert_eq!(shop.results().await, ["deploying"]);
-    shop.release("app:2", PAUSE, 60).await;
-    assert_eq!(shop.results().await, ["superseded", "succeeded"]);
-    assert_eq!(shop.codes(), [""; 0]);
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 1).await;
+        assert_eq!(shop.results().await, ["deploying"]);
+        shop.release("app:2", PAUSE, 60).await;
+        assert_eq!(shop.results().await, ["superseded", "succeeded"]);
+        assert_eq!(shop.codes(), [""; 0]);
     });
 }
 
 #[test]
 fn rollback_skips_failed_revisions_and_outlives_many_of_them() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", ROLL_BACK, 60).await;
-    shop.release("bad:1", ROLL_BACK, 60).await;
-    assert_eq!(shop.results().await, ["succeeded", "rolled back"]);
-    assert_eq!(shop.codes(), ["revision-failed"]);
-    assert!(shop.problems()[0].cause.contains("shop_web.1: failed"), "{:?}", shop.problems());
-
-    // Each attempt with the same image is a revision.
-    for _ in 0..12 {
+        let mut shop = Shop::new();
+        shop.release("app:1", ROLL_BACK, 60).await;
         shop.release("bad:1", ROLL_BACK, 60).await;
-    }
-    shop.release("app:3", ROLL_BACK, 60).await;
-    shop.release("bad:2", PAUSE, 60).await;
-    shop.release("app:4", PAUSE, 60).await;
-    roll_back(&shop.context, 0).await.unwrap();
-    assert_eq!(current_image(&shop.context), "app:3");
+        assert_eq!(shop.results().await, ["succeeded", "rolled back"]);
+        assert_eq!(shop.codes(), ["revision-failed"]);
+        assert!(shop.problems()[0].cause.contains("shop_web.1: failed"), "{:?}", shop.problems());
+
+        // Each attempt with the same image is a revision.
+        for _ in 0..12 {
+            shop.release("bad:1", ROLL_BACK, 60).await;
+        }
+        shop.release("app:3", ROLL_BACK, 60).await;
+        shop.release("bad:2", PAUSE, 60).await;
+        shop.release("app:4", PAUSE, 60).await;
+        roll_back(&shop.context, 0).await.unwrap();
+        assert_eq!(current_image(&shop.context), "app:3");
     });
 }
 
 #[test]
 fn last_success_is_retained() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", PAUSE, 60).await;
-    for number in 0..12 {
-        shop.release(&format!("bad:{number}"), PAUSE, 60).await;
-    }
-    roll_back(&shop.context, 0).await.unwrap();
-    assert_eq!(current_image(&shop.context), "app:1");
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 60).await;
+        for number in 0..12 {
+            shop.release(&format!("bad:{number}"), PAUSE, 60).await;
+        }
+        roll_back(&shop.context, 0).await.unwrap();
+        assert_eq!(current_image(&shop.context), "app:1");
     });
 }
 
 #[test]
 fn automatic_rollback_does_not_return_to_a_paused_update() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", PAUSE, 60).await;
-    shop.release("bad:1", PAUSE, 60).await;
-    shop.release("bad:2", ROLL_BACK, 120).await;
-    assert_eq!(current_image(&shop.context), "app:1");
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 60).await;
+        shop.release("bad:1", PAUSE, 60).await;
+        shop.release("bad:2", ROLL_BACK, 120).await;
+        assert_eq!(current_image(&shop.context), "app:1");
 
-    let history = stored::<Service>(&shop.context, "shop_web").history;
-    let results: Vec<_> = history.iter().flat_map(|r| &r.outcome).map(|o| o.result()).collect();
-    assert_eq!(results, [DeployResult::Succeeded, DeployResult::Failed, DeployResult::RolledBack]);
+        let history = stored::<Service>(&shop.context, "shop_web").history;
+        let results: Vec<_> = history.iter().flat_map(|r| &r.outcome).map(|o| o.result()).collect();
+        assert_eq!(
+            results,
+            [DeployResult::Succeeded, DeployResult::Failed, DeployResult::RolledBack]
+        );
     });
 }
 
 #[test]
 fn crash_loop_is_one_problem_while_the_task_is_up_and_ends_with_a_long_run() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", PAUSE, 20).await;
-    for _ in 0..3 {
-        assert_eq!(shop.codes(), [""; 0]);
-        shop.world.report_state(&shop.running_task().id, TaskState::Failed);
-        shop.advance(25).await;
-    }
-    assert_eq!(shop.running_task().state(), TaskState::Running);
-    assert_eq!(shop.codes(), ["crash-loop"]);
-    assert_eq!(shop.results().await, ["failed"]);
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+        for _ in 0..3 {
+            assert_eq!(shop.codes(), [""; 0]);
+            shop.world.report_state(&shop.running_task().id, TaskState::Failed);
+            shop.advance(25).await;
+        }
+        assert_eq!(shop.running_task().state(), TaskState::Running);
+        assert_eq!(shop.codes(), ["crash-loop"]);
+        assert_eq!(shop.results().await, ["failed"]);
 
-    shop.advance(120).await;
-    assert_eq!(shop.codes(), [""; 0]);
-    assert_eq!(shop.results().await, ["succeeded"]);
+        shop.advance(120).await;
+        assert_eq!(shop.codes(), [""; 0]);
+        assert_eq!(shop.results().await, ["succeeded"]);
     });
 }
 
 #[test]
 fn observations_of_a_running_task_become_problems() {
     run(async {
-    let mut shop = Shop::new();
-    shop.release("app:1", PAUSE, 20).await;
-    shop.world.edit::<Task>(&shop.running_task().id, |task| {
-        task.status.as_mut().unwrap().observations = Some(TaskObservations {
-            oom_kills: 2,
-            cpu_throttled: true,
-            full_mounts: vec!["/data".into()],
-            unknown_names: vec!["web".into(), "nobody".into()],
-            listening: None,
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+        shop.world.edit::<Task>(&shop.running_task().id, |task| {
+            task.status.as_mut().unwrap().observations = Some(TaskObservations {
+                oom_kills: 2,
+                cpu_throttled: true,
+                full_mounts: vec!["/data".into()],
+                unknown_names: vec!["web".into(), "nobody".into()],
+                listening: None,
+            });
         });
-    });
-    assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full"]);
+        assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full"]);
     });
 }
 
