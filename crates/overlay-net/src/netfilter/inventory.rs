@@ -149,9 +149,8 @@ fn dump(
             body.string(NFTA_SET_ELEM_LIST_SET, set);
         }
     });
-    socket.send(&request)?;
 
-    let result = socket.receive(SINGLE_REQUEST, |body| {
+    let result = socket.dump(&request, |body| {
         let object = netfilter_payload(body);
         if string_attribute(object, NFTA_TABLE_NAME).as_deref() == Some(TABLE) {
             callback(object);

@@ -2,6 +2,7 @@
 //! in that namespace. All operations are idempotent.
 
 mod batch;
+mod dump;
 mod ipv6;
 mod lan;
 mod namespace;
@@ -148,8 +149,8 @@ impl Links {
 
     /// Lists all links in the namespace.
     pub async fn list(&self) -> Result<Vec<Link>> {
-        let dump = self.handle.link().get().execute();
-        dump.map_ok(Link::from_message).try_collect().await.context(|| "list links".to_owned())
+        let messages: Vec<LinkMessage> = self.dump(libc::AF_UNSPEC).await?;
+        Ok(messages.into_iter().map(Link::from_message).collect())
     }
 
     /// Brings a link up.
@@ -314,13 +315,8 @@ impl Links {
 
     /// Lists the IPv4 addresses in the namespace as `(link index, address)` pairs.
     pub(crate) async fn addresses(&self) -> Result<Vec<(u32, Ipv4Addr)>> {
-        let dump = self.handle.address().get().execute();
-        let entries: Vec<_> = dump
-            .map_ok(|message| parse_address(&message))
-            .try_collect()
-            .await
-            .context(|| "list addresses".to_owned())?;
-        Ok(entries.into_iter().flatten().collect())
+        let messages: Vec<AddressMessage> = self.dump(libc::AF_INET).await?;
+        Ok(messages.iter().filter_map(parse_address).collect())
     }
 
     /// Returns the index of a link. Fails with `ENODEV` if the link does not exist.

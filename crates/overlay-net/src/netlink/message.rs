@@ -7,9 +7,10 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 use netlink_packet_core::{
-    NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_ACK, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
+    NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_ACK, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
 };
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, setsockopt, socket,
@@ -36,6 +37,9 @@ const ALIGNMENT: usize = 4;
 const SEND_BUFFER_SIZE: usize = 32 << 20;
 /// Receive buffer size in bytes. The kernel sends dumps in chunks of at most 32 KiB.
 const RECV_BUFFER_SIZE: usize = 64 << 10;
+/// Maximum number of times that an interrupted dump is repeated, and the delay before each.
+const MAX_DUMP_RETRIES: u32 = 50;
+const DUMP_RETRY_DELAY: Duration = Duration::from_millis(2);
 
 /// Sequence number of a request that is sent alone. It can be reused, because each response is read
 /// completely before the next request is sent.
@@ -193,36 +197,49 @@ impl Socket {
 
     /// Receives messages until the request with sequence number `last` completes, and passes each
     /// message body to `callback`. Returns the first error that the kernel reported for any
-    /// request.
+    /// request, or `EINTR` if the objects of a dump changed while it was in progress.
     pub fn receive(&self, last: u32, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
         let mut first_error = None;
         let mut buffer = vec![0; RECV_BUFFER_SIZE];
 
         loop {
             let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-            for (kind, sequence, body) in messages(&buffer[..length]) {
-                match kind {
-                    // An error message starts with the negated errno. An acknowledgment is an error
-                    // message in which that is 0.
-                    NLMSG_ERROR => {
-                        let errno = read_u32(body, 0).map_or(0, |code| code.wrapping_neg() as i32);
-                        if errno != 0 {
-                            first_error.get_or_insert(errno);
-                        }
-                    }
-                    NLMSG_DONE => {}
-                    _ => {
-                        callback(body);
-                        continue;
-                    }
-                }
+            for message in messages(&buffer[..length]) {
+                first_error = first_error.or(message.errno());
 
-                if sequence == last {
+                if !message.is_final() {
+                    callback(message.body);
+                } else if message.sequence == last {
                     return match first_error {
                         Some(errno) => Err(io::Error::from_raw_os_error(errno)),
                         None => Ok(()),
                     };
                 }
+            }
+        }
+    }
+
+    /// Sends a dump request and passes each object to `callback`. The kernel sends a large dump in
+    /// parts, and may skip objects if others are added or removed in between. Such a dump is
+    /// discarded and repeated.
+    pub fn dump(&self, request: &Buffer, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut retries = 0;
+        loop {
+            let mut objects = Vec::new();
+            self.send(request)?;
+
+            match self.receive(SINGLE_REQUEST, |body| objects.push(body.to_vec())) {
+                Ok(()) => {
+                    objects.iter().for_each(|object| callback(object));
+                    return Ok(());
+                }
+                Err(error)
+                    if error.kind() == io::ErrorKind::Interrupted && retries < MAX_DUMP_RETRIES =>
+                {
+                    retries += 1;
+                    std::thread::sleep(DUMP_RETRY_DELAY);
+                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -264,19 +281,95 @@ pub(crate) fn find_attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
 }
 
-/// Iterates over the type, sequence number and body of each message in a datagram.
-fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, u32, &[u8])> {
+/// A message from the kernel.
+struct Message<'a> {
+    kind: u16,
+    flags: u16,
+    sequence: u32,
+    body: &'a [u8],
+}
+
+impl Message<'_> {
+    /// Returns whether this is an acknowledgment, an error or the end of a dump.
+    fn is_final(&self) -> bool {
+        self.kind == NLMSG_ERROR || self.kind == NLMSG_DONE
+    }
+
+    /// Returns the failure that the message reports, if any.
+    fn errno(&self) -> Option<i32> {
+        // A final message starts with the negated errno, or with 0 on success.
+        let code = read_u32(self.body, 0).unwrap_or(0) as i32;
+        if self.is_final() && code < 0 {
+            return Some(code.wrapping_neg());
+        }
+        (self.flags & NLM_F_DUMP_INTR != 0).then_some(libc::EINTR)
+    }
+}
+
+/// Iterates over the messages in a datagram.
+fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
     std::iter::from_fn(move || {
         let length = read_u32(bytes, LENGTH_OFFSET)? as usize;
-        let kind = u16::from_ne_bytes([*bytes.get(TYPE_OFFSET)?, *bytes.get(TYPE_OFFSET + 1)?]);
-        let sequence = read_u32(bytes, SEQUENCE_OFFSET)?;
-        let body = bytes.get(HEADER_LEN..length)?;
+        let message = Message {
+            kind: read_u16(bytes, TYPE_OFFSET)?,
+            flags: read_u16(bytes, FLAGS_OFFSET)?,
+            sequence: read_u32(bytes, SEQUENCE_OFFSET)?,
+            body: bytes.get(HEADER_LEN..length)?,
+        };
         bytes = bytes.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
-        Some((kind, sequence, body))
+        Some(message)
     })
+}
+
+fn read_u16(bytes: &[u8], offset: usize) -> Option<u16> {
+    Some(u16::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
 fn read_u32(bytes: &[u8], offset: usize) -> Option<u32> {
     let field = bytes.get(offset..offset + 4)?;
     Some(u32::from_ne_bytes([field[0], field[1], field[2], field[3]]))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use super::*;
+
+    /// Runs a dump against a fake kernel that has queued `responses`. Each is a message type, its
+    /// flags and a number as its body.
+    fn dump(responses: &[(u16, u16, i32)]) -> io::Result<Vec<u32>> {
+        let (client, kernel) = UnixDatagram::pair()?;
+        for (kind, flags, number) in responses {
+            let mut response = Buffer::default();
+            let body = number.to_ne_bytes();
+            response.netlink_message(*kind, *flags, SINGLE_REQUEST, |message| message.raw(&body));
+            kernel.send(response.bytes())?;
+        }
+
+        let mut objects = Vec::new();
+        Socket(client.into()).dump(&Buffer::default(), |body| objects.extend(read_u32(body, 0)))?;
+        Ok(objects)
+    }
+
+    #[test]
+    fn interrupted_dump_is_repeated() {
+        let object = |flags, number| (libc::RTM_NEWLINK, flags, number);
+        let done = |flags| (NLMSG_DONE, flags, 0);
+        let responses = [
+            object(NLM_F_DUMP_INTR, 1),
+            done(NO_FLAGS),
+            object(NO_FLAGS, 2),
+            done(NLM_F_DUMP_INTR),
+            object(NO_FLAGS, 3),
+            done(NO_FLAGS),
+        ];
+        assert_eq!(dump(&responses).unwrap(), [3]);
+    }
+
+    #[test]
+    fn dump_that_fails_halfway_is_an_error() {
+        let responses = [(libc::RTM_NEWLINK, NO_FLAGS, 1), (NLMSG_DONE, NO_FLAGS, -libc::ENOMEM)];
+        assert_eq!(dump(&responses).unwrap_err().raw_os_error(), Some(libc::ENOMEM));
+    }
 }

@@ -151,8 +151,7 @@ fn dump(
             body.string(*attribute, value);
         }
     });
-    socket.send(&request)?;
-    socket.receive(SINGLE_REQUEST, |body| callback(netfilter_payload(body)))
+    socket.dump(&request, |body| callback(netfilter_payload(body)))
 }
 
 fn find_u32(bytes: &[u8], kind: u16) -> Option<u32> {

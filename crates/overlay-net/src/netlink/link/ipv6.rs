@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
-use futures::TryStreamExt;
 use ipnet::Ipv6Net;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_route::AddressFamily;
@@ -100,17 +99,14 @@ impl Links {
 
     /// Lists the permanent neighbor entries of all links as `(link index, entry)` pairs.
     pub(crate) async fn neighbors6(&self) -> Result<Vec<(u32, Neighbor6)>> {
-        let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet6);
-        let dump = request.execute().map_ok(|message| parse_neighbor(&message));
-        let entries: Vec<_> = dump.try_collect().await.context(|| "list neighbors".to_owned())?;
-        Ok(entries.into_iter().flatten().collect())
+        let messages: Vec<NeighbourMessage> = self.dump(libc::AF_INET6).await?;
+        Ok(messages.iter().filter_map(parse_neighbor).collect())
     }
 
     /// Lists the IPv6 addresses as `(link index, address)` pairs.
     pub(crate) async fn addresses6(&self) -> Result<Vec<(u32, Ipv6Addr)>> {
-        let dump = self.handle.address().get().execute().map_ok(|message| parse_address(&message));
-        let entries: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
-        Ok(entries.into_iter().flatten().collect())
+        let messages: Vec<AddressMessage> = self.dump(libc::AF_INET6).await?;
+        Ok(messages.iter().filter_map(parse_address).collect())
     }
 
     /// Waits until a newly added address can receive packets. The kernel completes the setup

@@ -121,8 +121,7 @@ fn dump(
     // A header of zeros selects the objects of all address families and links.
     request
         .netlink_message(kind, NLM_F_DUMP, SINGLE_REQUEST, |body| body.raw(&vec![0; header_len]));
-    socket.send(&request)?;
-    socket.receive(SINGLE_REQUEST, |body| {
+    socket.dump(&request, |body| {
         if body.len() >= header_len {
             callback(&body[..header_len], &body[header_len..]);
         }

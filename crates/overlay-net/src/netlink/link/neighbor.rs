@@ -4,7 +4,6 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-use futures::TryStreamExt;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage,
@@ -52,27 +51,17 @@ impl Links {
 
     /// Lists the permanent IPv4 neighbor entries of all links as `(link index, entry)` pairs.
     pub(crate) async fn neighbors(&self) -> Result<Vec<(u32, Neighbor)>> {
-        let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet);
-        self.collect_permanent(request.execute(), "list neighbors").await
+        self.permanent_entries(libc::AF_INET).await
     }
 
     /// Lists the forwarding entries of all VXLAN devices as `(link index, entry)` pairs.
     pub(crate) async fn fdb(&self) -> Result<Vec<(u32, Neighbor)>> {
-        let request = self.handle.neighbours().get().set_address_family(AddressFamily::Bridge);
-        self.collect_permanent(request.execute(), "list forwarding entries").await
+        self.permanent_entries(libc::AF_BRIDGE).await
     }
 
-    async fn collect_permanent(
-        &self,
-        dump: impl futures::Stream<Item = Result<NeighbourMessage, rtnetlink::Error>>,
-        operation: &str,
-    ) -> Result<Vec<(u32, Neighbor)>> {
-        let entries: Vec<_> = dump
-            .map_ok(|message| parse_neighbor(&message))
-            .try_collect()
-            .await
-            .context(|| operation.to_owned())?;
-        Ok(entries.into_iter().flatten().collect())
+    async fn permanent_entries(&self, family: libc::c_int) -> Result<Vec<(u32, Neighbor)>> {
+        let messages: Vec<NeighbourMessage> = self.dump(family).await?;
+        Ok(messages.iter().filter_map(parse_neighbor).collect())
     }
 }
 
