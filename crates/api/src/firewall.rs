@@ -67,13 +67,13 @@ impl FirewallBlock {
     fn forwarding_commands(&self) -> Vec<String> {
         let Self { program, chain, .. } = self;
         match program.as_str() {
-            UFW => ["in", "out"].map(|way| format!("ufw route allow {way} on su+")).into(),
-            FIREWALLD => vec![format!("{program} --permanent --zone=trusted --add-interface=su+")],
+            UFW => ["in", "out"].map(|way| format!("ufw route allow {way} on swarmd+")).into(),
+            FIREWALLD => vec![format!("{program} --permanent --zone=trusted --add-interface=swarmd+")],
             NFT => ["iifname", "oifname"]
-                .map(|side| format!("nft insert rule {chain} {side} 'su*' accept"))
+                .map(|side| format!("nft insert rule {chain} {side} 'swarmd*' accept"))
                 .into(),
             _ => {
-                ["-i", "-o"].map(|side| format!("{program} -I {chain} {side} su+ -j ACCEPT")).into()
+                ["-i", "-o"].map(|side| format!("{program} -I {chain} {side} swarmd+ -j ACCEPT")).into()
             }
         }
     }

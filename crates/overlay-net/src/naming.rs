@@ -7,10 +7,11 @@ use std::net::Ipv4Addr;
 use fnv::FnvHasher;
 
 use crate::lan::LanOptions;
-use crate::netlink::link::Mac;
+use crate::netlink::link::{Mac, NAME_MAX};
 
-/// Name prefix of the host side of every uplink. The host's rules match on this prefix.
-pub(crate) const UPLINK_PREFIX: &str = "su";
+/// Name prefix of the host side of every uplink. The host's firewall trusts all links with this
+/// prefix, because ufw and firewalld can select links only by name.
+pub(crate) const UPLINK_PREFIX: &str = "swarmd";
 /// Name of the uplink inside a network's namespace.
 pub(crate) const UPLINK_PEER: &str = "up0";
 /// Name prefix of container veths in a network's namespace.
@@ -23,7 +24,9 @@ pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 
 /// Returns the name of the host side of a network's uplink.
 pub(crate) fn uplink(network: &str) -> String {
-    format!("{UPLINK_PREFIX}{}", short_hash(&[network]))
+    let mut name = format!("{UPLINK_PREFIX}{}", short_hash(&[network]));
+    name.truncate(NAME_MAX);
+    name
 }
 
 /// Returns the name of a container's veth in the network's namespace.
@@ -60,8 +63,7 @@ pub(crate) fn node_mac(node_address: Ipv4Addr) -> Mac {
     [0x02, 0x53, a, b, c, d]
 }
 
-/// Returns a hash of 12 hex digits, which fits in a link name with the longest prefix. The hash
-/// must remain stable across versions.
+/// Returns a hash of 12 hex digits, which must remain stable across versions.
 fn short_hash(parts: &[&str]) -> String {
     let mut hasher = FnvHasher::default();
     for part in parts {
@@ -76,7 +78,6 @@ fn short_hash(parts: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::netlink::link::NAME_MAX;
 
     #[test]
     fn names_fit_and_depend_on_both_ids() {

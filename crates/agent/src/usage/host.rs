@@ -13,7 +13,7 @@ const TICK_MS: u64 = 10;
 const BUSY_FIELDS: [usize; 5] = [0, 1, 2, 5, 6];
 /// Name prefixes of host-internal interfaces. Their traffic is either already counted on another
 /// interface or never leaves the host.
-const INTERNAL_PREFIXES: [&str; 8] = ["lo", "su", "veth", "docker", "br-", "virbr", "vx", "cni"];
+const INTERNAL_PREFIXES: [&str; 8] = ["lo", "swarmd", "veth", "docker", "br-", "virbr", "vx", "cni"];
 
 /// Cumulative and current resource usage of a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn excludes_container_interfaces() {
-        let external = ["eth0", "enp3s0", "lo", "su0123", "veth1", "br-1", "wlan0"];
+        let external = ["eth0", "enp3s0", "lo", "swarmd0123", "veth1", "br-1", "wlan0"];
         let external: Vec<_> = external.into_iter().filter(|name| is_external(name)).collect();
         assert_eq!(external, ["eth0", "enp3s0", "wlan0"]);
     }

@@ -56,10 +56,10 @@ async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
         assert_connectivity(&cluster, &container).await;
         let expected = "-A FORWARD -j DOCKER-USER\n\
              -A FORWARD -j SWARMD-FORWARD\n\
-             -A SWARMD-FORWARD -i su+ -j SWARMD-USER\n\
-             -A SWARMD-FORWARD -o su+ -j SWARMD-USER\n\
-             -A SWARMD-FORWARD -i su+ -j ACCEPT\n\
-             -A SWARMD-FORWARD -o su+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT\n";
+             -A SWARMD-FORWARD -i swarmd+ -j SWARMD-USER\n\
+             -A SWARMD-FORWARD -o swarmd+ -j SWARMD-USER\n\
+             -A SWARMD-FORWARD -i swarmd+ -j ACCEPT\n\
+             -A SWARMD-FORWARD -o swarmd+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT\n";
         let installed = iptables("-S").await;
         assert!(installed.ends_with(expected), "{installed}");
         for damage in ["-D FORWARD 2", "-F SWARMD-FORWARD", "-D SWARMD-FORWARD 1"] {
@@ -89,7 +89,7 @@ async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
         shell(ns, &format!("{tool} -N {chain}; {tool} -A {chain} -o docker0 -j DROP")).await;
         net.repair().await;
         let rules = shell(ns, &format!("{tool} -S SWARMD-FORWARD")).await;
-        let expected = format!("-i su+ -j {chain}\n-A SWARMD-FORWARD -i su+ -j ACCEPT\n");
+        let expected = format!("-i swarmd+ -j {chain}\n-A SWARMD-FORWARD -i swarmd+ -j ACCEPT\n");
         assert!(rules.contains(&expected), "{rules}");
         assert_connectivity(&cluster, &container).await;
         shell(ns, &format!("{tool} -A {chain} -o eth+ -j DROP")).await;
@@ -140,7 +140,7 @@ async fn unmanaged_firewall_is_reported_but_not_modified() {
     let block = FirewallBlock { program, chain, forwarding: true, ..FirewallBlock::default() };
     assert_eq!(blocks(&net).await, [block]);
     assert_eq!(shell(ns, "iptables-nft -S FORWARD").await, "-P FORWARD DROP\n");
-    shell(ns, "for side in -i -o; do iptables-nft -I FORWARD $side su+ -j ACCEPT; done").await;
+    shell(ns, "for side in -i -o; do iptables-nft -I FORWARD $side swarmd+ -j ACCEPT; done").await;
     assert_eq!(blocks(&net).await, []);
 }
 
