@@ -184,9 +184,10 @@ impl Network {
         containers: &BTreeMap<Ipv4Addr, (String, Attachment)>,
     ) -> Interfaces {
         let gateway = uplink::host_end(self.record.slot);
+        let has_ipv6 = self.record.has_ipv6_egress();
         let mut interfaces = Interfaces {
             vxlan: link_index(links, &naming::vxlan(self.record.vni)),
-            uplink: link_index(links, naming::UPLINK_PEER).map(|index| Uplink { index, gateway }),
+            uplink: link_index(links, naming::UPLINK_PEER).map(|index| Uplink { index, gateway, has_ipv6 }),
             containers: BTreeMap::new(),
         };
 
@@ -453,6 +454,9 @@ impl Network {
             changes.record(ObjectKind::Route, network_end);
         }
 
+        if self.record.has_ipv6_egress() {
+            self.ensure_ipv6_uplink(host, link, changes).await?;
+        }
         if self.record.reachable {
             self.ensure_host_routes(host, link, changes).await?;
         }
@@ -499,7 +503,8 @@ impl Network {
         self.links.set_up(naming::UPLINK_PEER).await?;
         host.links.wait_ready(name).await?;
 
-        sysctl::write(host.links.ns(), sysctl::host_uplink_settings(name)).await?;
+        let settings = sysctl::host_uplink_settings(name, self.record.has_ipv6_egress());
+        sysctl::write(host.links.ns(), settings).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
         self.links.add_host_address(peer, IpAddr::V4(address)).await?;

@@ -8,12 +8,14 @@
 //! - `host_ports`: host ports that forward to a single container; `port_allocator`: their
 //!   selection.
 //! - `host_rules`: the nftables rules of the host namespace.
+//! - `forwarding`: IP forwarding in the host namespace.
 //! - `sockets`: sockets inside container namespaces.
 //! - `mesh`: peer nodes and encrypted networks.
 //! - `host`: host configuration that networks depend on; `host_firewall`: the host's firewall.
 //! - `repair`: detects and corrects external modifications.
 
 mod attach;
+mod forwarding;
 mod host;
 mod host_firewall;
 mod host_ports;
@@ -39,6 +41,7 @@ use ipnet::Ipv4Net;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
+use self::forwarding::Forwarding;
 pub use self::host::read_host_routes;
 use self::namespace::{NamespaceFactory, ReservedIds};
 use self::port_reservation::Reservation;
@@ -121,6 +124,7 @@ struct State {
     ingress_ports: Vec<IngressPort>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,
+    forwarding: Forwarding,
     /// Conntrack table of the host namespace.
     conntrack: ConntrackTable,
     /// Connection to nftables in the host namespace.

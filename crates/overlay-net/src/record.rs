@@ -23,8 +23,9 @@ use zeroize::Zeroizing;
 
 use crate::error::{Context, NetError, Result};
 use crate::id_layout::IdLayout;
+use crate::kernel::sysctl::Family;
 use crate::kernel::user_namespace::NewUserns;
-use crate::link_options::{InterfaceName, UplinkOptions};
+use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
@@ -34,6 +35,7 @@ const SANDBOX_KIND: &str = "sandbox";
 const INGRESS_KIND: &str = "ingress";
 const TUNNEL_KIND: &str = "tunnel";
 const NODES_KIND: &str = "nodes";
+const HOST_KIND: &str = "host";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,6 +192,13 @@ impl NetworkRecord {
         self.egress_mtu.unwrap_or(self.mtu)
     }
 
+    /// Returns whether the containers reach external networks over IPv6, which is always
+    /// masqueraded.
+    pub fn has_ipv6_egress(&self) -> bool {
+        let is_masqueraded = self.uplink.egress != Egress::Routed;
+        self.ipv6.is_some() && !self.internal && !self.ingress && is_masqueraded
+    }
+
     pub fn new(table: &NetworkTable, mtu: u32, slot: Slot) -> Self {
         Self {
             id: table.id.clone(),
@@ -278,6 +287,19 @@ impl RecordStore {
 
     pub async fn delete_nodes(&self) -> Result<()> {
         self.delete_record(self.record_path(NODES_KIND, "addresses")).await
+    }
+
+    /// Loads the families for which a daemon has enabled forwarding.
+    pub async fn load_forwarding(&self) -> Result<BTreeSet<Family>> {
+        Ok(load(&self.record_path(HOST_KIND, "forwarding")).await?.unwrap_or_default())
+    }
+
+    pub async fn update_forwarding(&self, enabled: &BTreeSet<Family>) -> Result<()> {
+        let path = self.record_path(HOST_KIND, "forwarding");
+        if enabled.is_empty() {
+            return self.delete_record(path).await;
+        }
+        self.update(path, enabled).await
     }
 
     /// Loads this node's keys for encrypted networks.

@@ -3,7 +3,7 @@
 //! not conflict.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 
@@ -13,6 +13,11 @@ use crate::error::{NetError, Result};
 pub(crate) const ADDRESS_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 19);
 /// The host's loopback range.
 pub(crate) const LOOPBACK: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8);
+/// Unique local prefix (RFC 4193) of the uplinks. Its global ID spells `Swarm`.
+const IPV6_PREFIX: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x7761, 0x726d, 0, 0, 0, 0, 0);
+/// Link-local addresses of the host-side and the network-side end, which serve as next hops.
+pub(crate) const HOST_LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
+pub(crate) const NETWORK_LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 2);
 /// Maximum number of uplinks per node. Each uses two addresses.
 const MAX_SLOTS: u16 = 4096;
 
@@ -35,6 +40,12 @@ pub(crate) fn host_end(slot: Slot) -> Ipv4Addr {
 /// Returns the address of the network-side end.
 pub(crate) fn network_end(slot: Slot) -> Ipv4Addr {
     Ipv4Addr::from_bits(host_end(slot).to_bits() + 1)
+}
+
+/// Returns the source address of a network's IPv6 egress. The host does not forward packets with a
+/// link-local source.
+pub(crate) fn network_end6(slot: Slot) -> Ipv6Addr {
+    Ipv6Addr::from_bits(IPV6_PREFIX.to_bits() | u128::from(network_end(slot).to_bits()))
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 
+use nix::net::if_::if_nameindex;
 use rustix::fs::{Mode, OFlags, openat};
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, NetError, Result};
 use crate::kernel::mount;
@@ -27,21 +29,74 @@ pub(crate) enum Requirement {
     Optional,
 }
 
-/// Returns the host namespace settings, which enable forwarding between uplinks and external
-/// interfaces.
-pub(crate) fn host_settings() -> Vec<Setting> {
-    vec![required("ipv4/ip_forward", "1")]
+/// An IP version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+impl Family {
+    /// Returns the path of the setting that enables forwarding on all interfaces.
+    pub fn forwarding_path(self) -> &'static str {
+        match self {
+            Self::Ipv4 => "ipv4/ip_forward",
+            Self::Ipv6 => "ipv6/conf/all/forwarding",
+        }
+    }
+}
+
+pub(crate) async fn is_forwarding(ns: &NetNs, family: Family) -> Result<bool> {
+    let disabled = required(family.forwarding_path(), "0");
+    ns.run(move || Ok(!is_applied(&open_proc()?, &disabled))).await?
+}
+
+pub(crate) async fn enable_forwarding(ns: &NetNs, family: Family) -> Result<()> {
+    ns.run(move || {
+        let proc = open_proc()?;
+        if family == Family::Ipv6 {
+            keep_router_advertisements(&proc)?;
+        }
+        write_sysctl(&proc, &required(family.forwarding_path(), "1"))
+    })
+    .await?
+}
+
+pub(crate) async fn disable_forwarding(ns: &NetNs, family: Family) -> Result<()> {
+    write(ns, vec![required(family.forwarding_path(), "0")]).await
+}
+
+/// Keeps the default routes that the host has learned from router advertisements. When forwarding
+/// is enabled, the kernel deletes them from every interface whose `accept_ra` is 1 instead of 2.
+fn keep_router_advertisements(proc: &OwnedFd) -> Result<()> {
+    let links = if_nameindex().context(|| "list links".to_owned())?;
+    let mut names = vec!["default".to_owned()];
+    names.extend(links.iter().map(|link| link.name().to_string_lossy().into_owned()));
+
+    for name in names {
+        let path = format!("ipv6/conf/{name}/accept_ra");
+        if is_applied(proc, &required(&path, "1")) {
+            write_sysctl(proc, &optional(path, "2"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the settings for the host side of an uplink, which carries host connections to ports
 /// published on the loopback address.
-pub(crate) fn host_uplink_settings(link: &str) -> Vec<Setting> {
+pub(crate) fn host_uplink_settings(link: &str, has_ipv6: bool) -> Vec<Setting> {
     let conf = format!("ipv4/conf/{link}");
-    vec![
+    let mut settings = vec![
         required(format!("{conf}/route_localnet"), "1"),
         required(format!("{conf}/rp_filter"), "0"),
-        optional(format!("ipv6/conf/{link}/disable_ipv6"), "1"),
-    ]
+    ];
+
+    if has_ipv6 {
+        settings.extend(static_link_ipv6(link));
+    } else {
+        settings.push(optional(format!("ipv6/conf/{link}/disable_ipv6"), "1"));
+    }
+    settings
 }
 
 /// Returns the settings for a network's namespace, which acts as a router with proxy ARP for the
@@ -94,8 +149,8 @@ fn network_ipv6_settings() -> Vec<Setting> {
     ]
 }
 
-/// Returns the settings that enable IPv6 on a container link without address autoconfiguration.
-pub(crate) fn sandbox_link_ipv6(link: &str) -> Vec<Setting> {
+/// Returns the settings that enable IPv6 on a link without address autoconfiguration.
+pub(crate) fn static_link_ipv6(link: &str) -> Vec<Setting> {
     let conf = format!("ipv6/conf/{link}");
     vec![
         required(format!("{conf}/addr_gen_mode"), "1"),

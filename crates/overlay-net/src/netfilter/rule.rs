@@ -54,6 +54,11 @@ impl Rule {
         self.meta(libc::NFT_META_IIFNAME).equals(prefix.as_bytes())
     }
 
+    /// Matches packets received on an interface of a kind, such as `bridge`.
+    pub fn iifkind(self, kind: &str) -> Self {
+        self.meta(NFT_META_IIFKIND).equals(&pad_ifname(kind))
+    }
+
     /// Matches packets leaving through the named interface.
     pub fn oifname(self, name: &str) -> Self {
         self.meta(libc::NFT_META_OIFNAME).equals(&pad_ifname(name))

@@ -135,6 +135,7 @@ pub const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
 pub const NFT_RANGE_NEQ: u32 = 1;
 pub const NFT_OBJECT_CT_TIMEOUT: u32 = 7;
 pub const NFT_EXTHDR_OP_TCPOPT: u32 = 1;
+pub const NFT_META_IIFKIND: c_int = 26;
 pub const NFT_RT_TCPMSS: u32 = 3;
 pub const NFT_HASH_JENKINS: u32 = 0;
 pub const NFT_SOCKET_TRANSPARENT: u32 = 0;

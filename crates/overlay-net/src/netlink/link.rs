@@ -79,6 +79,7 @@ pub struct Link {
     /// VXLAN configuration, if the link is a VXLAN device.
     pub(crate) vxlan: Option<Vxlan>,
     pub(crate) is_tap: bool,
+    pub(crate) is_bridge: bool,
     /// Whether this crate created the link as the parent of a LAN network.
     pub(crate) is_managed: bool,
 }
@@ -374,6 +375,7 @@ impl Link {
                 LinkAttribute::LinkInfo(infos) => {
                     link.vxlan = infos.iter().find_map(parse_vxlan);
                     link.is_tap = infos.contains(&LinkInfo::Kind(InfoKind::Tun));
+                    link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
                 }
                 _ => {}
             }

@@ -40,4 +40,6 @@ pub(crate) struct Uplink {
     pub index: u32,
     /// Address of the host-side end.
     pub gateway: Ipv4Addr,
+    /// Whether the link also carries IPv6.
+    pub has_ipv6: bool,
 }

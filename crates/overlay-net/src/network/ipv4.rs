@@ -32,7 +32,7 @@ impl Ipv4Routing {
         if let Some(link) = interfaces.vxlan {
             desired.add_nodes(table, link);
         }
-        if let Some(Uplink { index: link, gateway }) = interfaces.uplink {
+        if let Some(Uplink { index: link, gateway, .. }) = interfaces.uplink {
             desired.routes.insert(Ipv4Net::from(gateway), Route::Link { link });
             desired.routes.insert(Ipv4Net::default(), Route::Via { gateway, link });
         }

@@ -1,20 +1,22 @@
 //! IPv6 addresses, routes and neighbor entries of a network. These mirror the IPv4 state, with
-//! addresses derived from the IPv4 addresses. All neighbor entries are static, so neighbor
-//! discovery and duplicate address detection are not used.
+//! addresses derived from the IPv4 addresses. Except on the uplink, all neighbor entries are
+//! static, so neighbor discovery is not used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 
-use super::Network;
-use super::interfaces::{Interfaces, LocalEndpointLink};
+use super::interfaces::{Interfaces, LocalEndpointLink, Uplink};
+use super::{Host, Network};
 use crate::change::{Changes, ObjectKind};
 use crate::error::Result;
+use crate::kernel::sysctl;
 use crate::map_diff::differences;
 use crate::naming;
 use crate::netlink::link::{Neighbor6, Route6};
 use crate::table::{Ipv6Subnet, NetworkTable};
+use crate::uplink;
 
 /// IPv6 routes and neighbor entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +33,10 @@ impl Ipv6Routing {
         desired.routes.insert(subnet.subnet.trunc(), Route6::Unreachable);
         if let Some(link) = interfaces.vxlan {
             desired.add_nodes(table, subnet, link);
+        }
+        if let Some(Uplink { index: link, has_ipv6: true, .. }) = interfaces.uplink {
+            let gateway = uplink::HOST_LINK_LOCAL;
+            desired.routes.insert(Ipv6Net::default(), Route6::Via { gateway, link });
         }
         for (address, local_link) in &interfaces.containers {
             desired.add_container(subnet, *address, local_link);
@@ -176,6 +182,37 @@ impl Network {
             changes.record(ObjectKind::Neighbor, entry.address);
         }
         Ok(())
+    }
+
+    /// Adds the IPv6 addresses of both ends of the uplink, and the host's route for replies.
+    /// `host_link` is the index of the host-side end.
+    pub(super) async fn ensure_ipv6_uplink(
+        &self,
+        host: &Host,
+        host_link: u32,
+        changes: &mut Changes,
+    ) -> Result<()> {
+        let source = uplink::network_end6(self.record.slot);
+        let link = self.links.index(naming::UPLINK_PEER).await?;
+        let current = self.links.addresses6().await?;
+        for address in [uplink::NETWORK_LINK_LOCAL, source] {
+            if !current.contains(&(link, address)) {
+                self.links.add_host_address(link, address.into()).await?;
+                changes.record(ObjectKind::Address, address);
+            }
+        }
+
+        if !host.links.addresses6().await?.contains(&(host_link, uplink::HOST_LINK_LOCAL)) {
+            // Disabling IPv6 for all interfaces of the host also affects this one.
+            let settings = sysctl::static_link_ipv6(&naming::uplink(&self.record.id));
+            sysctl::write(host.links.ns(), settings).await?;
+            host.links.add_host_address(host_link, uplink::HOST_LINK_LOCAL.into()).await?;
+            changes.record(ObjectKind::Address, uplink::HOST_LINK_LOCAL);
+        }
+
+        // The host's routing table may be very large, so the route is replaced without reading it.
+        let route = Route6::Via { gateway: uplink::NETWORK_LINK_LOCAL, link: host_link };
+        host.links.set_routes6(vec![(source.into(), route)]).await
     }
 
     /// Returns the gateway and node addresses.

@@ -72,7 +72,7 @@ mod tests {
         let gateway = Ipv4Addr::new(169, 254, 128, 0);
         let interfaces = Interfaces {
             vxlan: Some(3),
-            uplink: Some(Uplink { index: 4, gateway }),
+            uplink: Some(Uplink { index: 4, gateway, has_ipv6: false }),
             ..Interfaces::default()
         };
         assert!(policy_routes(&sample_table(), &interfaces).is_empty());

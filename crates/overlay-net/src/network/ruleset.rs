@@ -42,6 +42,7 @@ pub(crate) fn ruleset(
         ipv6: record.ipv6,
         node_address: record.node_address,
         uplink,
+        uplink6: record.has_ipv6_egress().then(|| uplink::network_end6(record.slot)),
         is_routed: record.uplink.egress == Egress::Routed,
         ingress_trunk: record.ingress.then(|| naming::vxlan(record.vni)),
         isolated_range: table.isolated_range,

@@ -32,6 +32,8 @@ pub(crate) struct VethLink<'a> {
     pub address: Ipv4Addr,
     /// Whether the container's default route uses this link.
     pub has_default_route: bool,
+    /// Whether the container's IPv6 default route uses this link.
+    pub has_default_route6: bool,
 }
 
 impl VethLink<'_> {
@@ -45,7 +47,7 @@ impl VethLink<'_> {
         let sandbox_id = self.sandbox_id.to_owned();
         let attachment = self.attachment.clone();
         let interface = self.interface.clone();
-        let Self { address, has_default_route, .. } = *self;
+        let Self { address, has_default_route, has_default_route6, .. } = *self;
         let peer_ns = sandbox_ns.clone();
         let create = move || {
             let veth = VethLink {
@@ -55,6 +57,7 @@ impl VethLink<'_> {
                 attachment: &attachment,
                 address,
                 has_default_route,
+                has_default_route6,
             };
             veth.create_in_current_ns(&peer_ns)
         };
@@ -223,13 +226,32 @@ impl VethLink<'_> {
     /// Reapplies the container's routes, because the default route may have moved to this link.
     pub async fn set_routes(&self, container: &Links) -> Result<()> {
         let link = container.index(&self.interface).await?;
-        container.set_routes(self.routes(link)).await
+        container.set_routes(self.routes(link)).await?;
+
+        match self.network.ipv6 {
+            Some(subnet) if self.has_default_route6 => {
+                container.set_routes6(self.routes6(link, subnet)).await
+            }
+            _ => Ok(()),
+        }
     }
 
-    /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default
-    /// route is added.
+    /// IPv6 equivalent of [`VethLink::routes`].
+    fn routes6(&self, link: u32, subnet: Ipv6Subnet) -> Vec<(Ipv6Net, Route6)> {
+        let via_gateway = Route6::Via { gateway: subnet.gateway, link };
+        let mut routes = vec![
+            (Ipv6Net::from(subnet.gateway), Route6::Link { link }),
+            (subnet.subnet.trunc(), via_gateway),
+        ];
+        if self.has_default_route6 {
+            routes.push((Ipv6Net::default(), via_gateway));
+        }
+        routes
+    }
+
+    /// Configures the IPv6 address and routes of the container-side end.
     async fn configure_ipv6(&self, container: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
-        sysctl::write(container.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
+        sysctl::write(container.ns(), sysctl::static_link_ipv6(eth)).await?;
 
         let link = container.index(eth).await?;
         let address = subnet.derive_address(self.address);
@@ -240,9 +262,7 @@ impl VethLink<'_> {
         container
             .set_neighbor6(link, Neighbor6 { address: gateway, mac: naming::ROUTER_MAC })
             .await?;
-        let to_subnet = (subnet.subnet.trunc(), Route6::Via { gateway, link });
-        let to_gateway = (Ipv6Net::from(gateway), Route6::Link { link });
-        container.set_routes6(vec![to_gateway, to_subnet]).await?;
+        container.set_routes6(self.routes6(link, subnet)).await?;
         container.wait_address6(address).await
     }
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::{NodeNet, State};
 use crate::change::Changes;
 use crate::error::Result;
+use crate::kernel::sysctl::Family;
 use crate::link_options::Egress;
 use crate::netfilter::conntrack::Flow;
 use crate::netfilter::nftables::TableState;
@@ -26,6 +27,8 @@ impl NodeNet {
         state: &mut State,
         changes: &mut Changes,
     ) -> Result<()> {
+        self.update_forwarding(state).await?;
+
         let data_path = state.data_path(&self.inner.host);
         let desired = HostRules { data_path, ..state.host_rules() };
         let table_state = state.nftables.check_table().await?;
@@ -120,6 +123,8 @@ impl State {
         let has_networks = !self.networks.is_empty();
         let mut rules = HostRules {
             has_networks,
+            has_ipv6_egress: self.forwarded_families().contains(&Family::Ipv6),
+            restricted: self.forwarding.restricted(),
             gateways: self.reachable_gateway_aliases(),
             ..HostRules::default()
         };

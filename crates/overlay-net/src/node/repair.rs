@@ -193,11 +193,14 @@ impl NodeNet {
         let mut changes = Changes::default();
         state.watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
 
-        let mut settings = sysctl::host_settings();
+        self.repair_forwarding(&state, &mut changes).await?;
+
+        let mut settings = Vec::new();
         for network in state.networks.values() {
             // A network that was only restored has no table, and may not have its uplink yet.
             if !network.record.internal && network.table.is_some() {
-                settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
+                let name = naming::uplink(&network.record.id);
+                settings.extend(sysctl::host_uplink_settings(&name, network.record.has_ipv6_egress()));
             }
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {

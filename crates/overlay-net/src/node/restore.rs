@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::task::TaskTracker;
 
+use super::forwarding::Forwarding;
 use super::namespace::NamespaceFactory;
 use super::port_reservation::{Reservation, reserve};
 use super::sandbox::MAX_CONCURRENT_DELETIONS;
@@ -15,7 +16,7 @@ use crate::change::Changes;
 use crate::error::Result;
 use crate::firewall::HostFirewall;
 use crate::kernel::netns::NetNs;
-use crate::kernel::{netns, rps, sysctl};
+use crate::kernel::{netns, rps};
 use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Links;
@@ -37,7 +38,6 @@ impl NodeNet {
             None => NetNs::current()?,
         };
         let links = Links::open(&host_ns).await?;
-        sysctl::write(&host_ns, sysctl::host_settings()).await?;
         rps::enable_global_rfs(&host_ns).await?;
 
         let records = RecordStore::open(&config.run_dir).await?;
@@ -48,6 +48,7 @@ impl NodeNet {
             reserved_ids: Vec::new(),
             ingress_ports: records.load_ingress().await?,
             peer_addresses: records.load_nodes().await?,
+            forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
             conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,
             committed_rules: None,

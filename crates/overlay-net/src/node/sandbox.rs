@@ -519,6 +519,25 @@ impl State {
             .min_by_key(|attachment| Reverse(attachment.interface.gateway_priority))
     }
 
+    /// Returns the attachment that carries the container's IPv6 default route.
+    fn default_attachment6<'a>(&self, sandbox: &'a SandboxRecord) -> Option<&'a Attachment> {
+        let default = self.default_attachment(sandbox);
+        let lan = default.and_then(|attachment| attachment.lan.as_ref());
+        if lan.is_some_and(|lan| lan.ipv6.is_some()) {
+            return default;
+        }
+
+        sandbox
+            .attachments()
+            .filter(|attachment| self.has_ipv6_egress(attachment))
+            .min_by_key(|attachment| Reverse(attachment.interface.gateway_priority))
+    }
+
+    fn has_ipv6_egress(&self, attachment: &Attachment) -> bool {
+        let network = self.networks.get(&attachment.network_id);
+        network.is_some_and(|network| network.record.has_ipv6_egress())
+    }
+
     fn is_ingress(&self, attachment: &Attachment) -> bool {
         self.networks.get(&attachment.network_id).is_some_and(|network| network.record.ingress)
     }
@@ -563,6 +582,7 @@ impl State {
             return Err(NetError::UnknownSandbox(id.to_owned()));
         };
         let default = self.default_attachment(record);
+        let default6 = self.default_attachment6(record);
 
         let mut veths = Vec::new();
         for (position, attachment) in record.links.iter().enumerate() {
@@ -574,6 +594,7 @@ impl State {
                 attachment,
                 address: require_ipv4("address", attachment.address)?,
                 has_default_route: default == Some(attachment),
+                has_default_route6: default6 == Some(attachment),
             });
         }
         Ok(veths)

@@ -6,6 +6,7 @@ mod cost;
 mod encrypted;
 mod external;
 mod firewall;
+mod forwarding;
 mod harness;
 mod host;
 mod ingress;

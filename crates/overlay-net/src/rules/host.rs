@@ -3,11 +3,12 @@
 
 mod guard;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 pub(crate) use self::guard::DataPath;
 use super::{ADDRESS_PORT, PROTOCOL_PORT, address_port, protocol_port};
+use crate::kernel::sysctl::Family;
 use crate::naming::UPLINK_PREFIX;
 use crate::netfilter::batch::{
     Batch, DataType, Element, ElementData, Hook, INET_PROTO, INET_SERVICE, IPV4_ADDR,
@@ -48,6 +49,10 @@ pub(crate) type PortKey = (Option<Ipv4Addr>, Protocol, u16);
 pub(crate) struct HostRules {
     /// Whether any network exists. If not, the table is deleted.
     pub has_networks: bool,
+    /// Whether any network reaches external networks over IPv6.
+    pub has_ipv6_egress: bool,
+    /// The families in which the host must not route for its neighbors.
+    pub restricted: BTreeSet<Family>,
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
     /// Maps the gateway of each node-local network to the host address that receives its traffic.
@@ -65,6 +70,7 @@ impl HostRules {
         let mut batch = Batch::new();
         if !self.has_networks {
             batch.delete_table();
+            batch.with_ipv6_table(Batch::delete_table);
             return batch;
         }
 
@@ -85,7 +91,32 @@ impl HostRules {
         guard::add_filter_chains(&mut batch, self.data_path.as_ref());
         add_mss_clamp_chain(&mut batch);
         add_masquerade_rules(&mut batch, &self.source_addresses);
+        if self.restricted.contains(&Family::Ipv4) {
+            guard::add_transit_chain(&mut batch);
+        }
+
+        batch.with_ipv6_table(|batch| self.replace_ipv6_table(batch));
         batch
+    }
+
+    /// Replaces the IPv6 rules, which only serve egress. Published ports are relayed instead of
+    /// translated.
+    fn replace_ipv6_table(&self, batch: &mut Batch) {
+        let is_restricted = self.restricted.contains(&Family::Ipv6);
+        if !self.has_ipv6_egress && !is_restricted {
+            batch.delete_table();
+            return;
+        }
+
+        batch.reset_table();
+        guard::add_forward_chain(batch);
+        add_mss_clamp_chain(batch);
+        if is_restricted {
+            guard::add_transit_chain(batch);
+        }
+
+        batch.add_base_chain("postrouting", POSTROUTING);
+        batch.add_rule("postrouting", &Rule::new().iifname_prefix(UPLINK_PREFIX).masquerade());
     }
 
     /// Adds the maps of published ports and the set of gateways.

@@ -7,7 +7,7 @@ mod ingress;
 mod ipv6;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 
@@ -67,6 +67,8 @@ pub(crate) struct BaseConfig {
     pub node_address: Ipv4Addr,
     /// Address of the network-side end of the uplink, if any.
     pub uplink: Option<Ipv4Addr>,
+    /// Source address of IPv6 egress, if the network has it.
+    pub uplink6: Option<Ipv6Addr>,
     /// Whether traffic to the host keeps the container's source address.
     pub is_routed: bool,
     /// Name of the trunk, the link to the other nodes. Set only for the ingress network.
@@ -145,6 +147,7 @@ impl Default for BaseConfig {
             ipv6: None,
             node_address: Ipv4Addr::UNSPECIFIED,
             uplink: None,
+            uplink6: None,
             is_routed: false,
             ingress_trunk: None,
             gateway_dnat: None,

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 
 use super::VethLink;
 use crate::change::{Changes, ObjectKind};
@@ -58,6 +58,7 @@ impl VethLink<'_> {
         !state.addresses.contains(&(link, address.into()))
             || !state.neighbors.contains(&(link, ipv6.gateway.into()))
             || !state.routes6.contains(&ipv6.subnet.trunc())
+            || (self.has_default_route6 && !state.routes6.contains(&Ipv6Net::default()))
     }
 
     /// Detects and restores missing configuration in the container namespace pinned at `pin`.

@@ -42,7 +42,7 @@ async fn dual_stack_works_within_and_across_hosts() {
     // Connections to an unassigned address are rejected immediately.
     let err = request_tcp(&a, (ipv6_address(1, 99), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
-    // There is no IPv6 route out of the network.
+    // The host has no IPv6 route, and reports that.
     let err = request_tcp(&a, ("2001:db8::1".parse::<Ipv6Addr>().unwrap(), 80)).await.unwrap_err();
     assert_eq!(err.kind(), ErrorKind::NetworkUnreachable, "{err}");
     let mut table = cluster.table(1, 0, &endpoints);

@@ -53,6 +53,11 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
         data_path.add_rules(batch);
     }
 
+    add_forward_chain(batch);
+}
+
+/// Adds the chain that isolates the networks from each other and from other machines.
+pub(super) fn add_forward_chain(batch: &mut Batch) {
     batch.add_base_chain("forward", FORWARD);
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
@@ -61,6 +66,24 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
     // them through published ports.
     let inbound = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
     batch.add_rule("forward", &inbound.ct_status_not_dnat().drop());
+}
+
+/// Adds the chain that keeps the host from routing between its other interfaces.
+pub(super) fn add_transit_chain(batch: &mut Batch) {
+    batch.add_base_chain("transit", FORWARD);
+    let allowed = [
+        Rule::new().ct_state_established_or_related(),
+        Rule::new().iifname_prefix(UPLINK_PREFIX),
+        Rule::new().oifname_prefix(UPLINK_PREFIX),
+        // Docker and libvirt may start after this daemon, and cannot override its drop rule. Their
+        // guests send through a bridge, and receive through translated ports.
+        Rule::new().iifkind("bridge"),
+        Rule::new().ct_status_dnat(),
+    ];
+    for rule in allowed {
+        batch.add_rule("transit", &rule.accept());
+    }
+    batch.add_rule("transit", &Rule::new().drop());
 }
 
 impl DataPath {

@@ -8,7 +8,7 @@ use super::{
     Backends, FORWARD, Frontend, HAIRPIN_SET, NetworkRules, POSTROUTING, PREROUTING, VIPS_MAP,
     add_mss_clamp_chain, timeout_name,
 };
-use crate::naming::VETH_PREFIX;
+use crate::naming::{UPLINK_PEER, VETH_PREFIX};
 use crate::netfilter::batch::{Batch, DataType, Element, ElementData, Hook, IPV6_ADDR, VERDICT};
 use crate::netfilter::rule::Rule;
 use crate::table::{BalancePolicy, Ipv6Subnet};
@@ -31,9 +31,9 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
         add_mss_clamp_chain(batch);
 
         if new.base.isolated_range.is_some() {
-            // IPv6 does not use the uplink, so all forwarded packets are between containers.
             batch.add_base_chain("isolate", FORWARD);
-            batch.add_rule("isolate", &Rule::new().reject6());
+            let between_containers = Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
+            batch.add_rule("isolate", &between_containers.reject6());
         }
 
         batch.add_base_chain("guard", GUARD_HOOK);
@@ -44,6 +44,9 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
         batch.add_rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS_MAP));
 
         batch.add_base_chain("postrouting", POSTROUTING);
+        if let Some(source) = new.base.uplink6 {
+            batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat6_to(source));
+        }
         let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN_SET);
         batch.add_rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
     });
@@ -66,7 +69,7 @@ fn hairpin_elements(subnet: Ipv6Subnet, backends: &[Ipv4Addr]) -> Vec<Element> {
         .collect()
 }
 
-/// IPv6 equivalent of [`super::update_services`]. Published ports do not support IPv6, so only
+/// IPv6 equivalent of [`super::update_services`]. Published ports arrive over IPv4, so only
 /// virtual IPs have chains.
 fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'_>) {
     for &idle in &delta.timeouts.added {
