@@ -130,7 +130,7 @@ fn ports_respect_bind_address_and_local_mode() {
     for (port, reason) in [
         ("here:80:80", "expected an IP address"),
         ("80:80/sctp", "sctp ports is not supported"),
-        ("[::1]:80:80", "IPv6"),
+        ("published=80,target=80,host_ip=::1,proxy=v2", "must be published on IPv4"),
         ("published=80,target=80,proxy=v1", "must be v2"),
         ("published=80,target=80,protocol=udp,proxy=v2", "must be tcp"),
         ("published=80,target=80,mode=both", "'ingress', 'host' or 'local'"),

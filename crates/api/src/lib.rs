@@ -45,6 +45,7 @@ pub mod driver;
 pub mod firewall;
 pub mod interface;
 pub mod port;
+pub mod port_owner;
 pub mod static_address;
 pub mod subnet;
 

@@ -1,8 +1,10 @@
 //! Parsing and conflict detection for published ports. Supports the short syntax
 //! (`127.0.0.1:8080-8081:80-81/udp`) and the long syntax (`published=8080,target=80,mode=host`).
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
+
+use ipnet::{IpNet, Ipv4Net};
 
 use crate::generated::{PortConfig, Protocol, PublishMode};
 
@@ -35,8 +37,8 @@ pub enum PortError {
          be a single port"
     )]
     RangeMismatch(String),
-    /// The host address is not an IP address.
-    #[error("invalid host address \"{0}\": expected an IP address, such as 127.0.0.1")]
+    /// The host address is neither an IP address nor an IPv4 subnet.
+    #[error("invalid host address \"{0}\": expected an IP address, such as 127.0.0.1, or an IPv4 subnet")]
     HostIp(String),
     /// The long syntax contains an unknown key.
     #[error(
@@ -65,7 +67,11 @@ pub fn parse(text: &str) -> Result<Vec<PortConfig>, PortError> {
 /// Parses the short syntax, `[[address:]published[-published]:]target[-target][/protocol]`. IPv6
 /// addresses must be enclosed in brackets.
 pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
-    let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let (ports, protocol) = match text.rsplit_once('/') {
+        // A slash before a colon belongs to a subnet.
+        Some((ports, protocol)) if !protocol.contains(':') => (ports, protocol),
+        _ => (text, "tcp"),
+    };
     let protocol = parse_protocol(protocol)?;
     let (published, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, published) = published.rsplit_once(':').unwrap_or(("", published));
@@ -149,12 +155,50 @@ fn parse_name(text: &str) -> Result<String, PortError> {
     }
 }
 
-/// Parses and normalizes a host address. `0.0.0.0` is stored as an empty string.
+/// Parses and normalizes a host address.
 fn parse_host_ip(text: &str) -> Result<String, PortError> {
-    match text.parse::<IpAddr>() {
-        Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ok(String::new()),
-        Ok(address) => Ok(address.to_string()),
-        Err(_) => Err(PortError::HostIp(text.to_owned())),
+    match host_addresses(text) {
+        Some(addresses) if !text.is_empty() => Ok(to_host_ip(addresses)),
+        _ => Err(PortError::HostIp(text.to_owned())),
+    }
+}
+
+/// Returns the range of addresses that a `host_ip` field selects, or `None` if it is invalid.
+pub fn host_addresses(host_ip: &str) -> Option<IpNet> {
+    if host_ip.is_empty() {
+        return Some(Ipv4Net::default().into());
+    }
+
+    match host_ip.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(address) if address.is_unspecified() => IpNet::new(address, 0).ok(),
+        Ok(address) => Some(address.into()),
+        Err(_) => Some(host_ip.parse::<Ipv4Net>().ok()?.trunc().into()),
+    }
+}
+
+/// The inverse of [`host_addresses`].
+pub fn to_host_ip(addresses: IpNet) -> String {
+    match addresses.prefix_len() {
+        0 if addresses.addr().is_ipv4() => String::new(),
+        length if length == 0 || length == addresses.max_prefix_len() => addresses.addr().to_string(),
+        _ => addresses.to_string(),
+    }
+}
+
+/// Formats a `host_ip` field so that a colon and a port can follow.
+pub fn format_host(host_ip: &str) -> String {
+    match host_ip {
+        "" => "*".to_owned(),
+        ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
+        ipv4 => ipv4.to_owned(),
+    }
+}
+
+/// Returns whether two `host_ip` fields select a common address.
+pub fn addresses_overlap(a: &str, b: &str) -> bool {
+    match (host_addresses(a), host_addresses(b)) {
+        (Some(a), Some(b)) => a.contains(&b) || b.contains(&a),
+        _ => a == b,
     }
 }
 
@@ -178,9 +222,8 @@ pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
 /// Returns whether two ports conflict on a single host: they have the same number and protocol and
 /// share an address. An ingress port and a host-mode port conflict regardless of their addresses.
 pub fn conflicts_on_host(a: &PortConfig, b: &PortConfig) -> bool {
-    let addresses_always_overlap = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
     (a.published, a.protocol) == (b.published, b.protocol)
-        && (addresses_always_overlap || a.host_ip == b.host_ip)
+        && (a.mode != b.mode || addresses_overlap(&a.host_ip, &b.host_ip))
 }
 
 /// Returns whether two services cannot both publish these ports. Two host-mode ports never conflict
@@ -287,6 +330,19 @@ mod tests {
         assert_eq!(parse_short("[::1]:80:80").unwrap()[0].host_ip, "::1");
         assert_eq!(parse_short("10.0.0.1::80").unwrap()[0].published, 0);
         assert_eq!(parse_short("0.0.0.0:80:80").unwrap()[0].host_ip, "");
+    }
+
+    #[test]
+    fn host_address_can_be_an_ipv4_subnet() {
+        let port = |text| parse_short(text).unwrap().remove(0);
+        assert_eq!(port("100.64.0.9/10:53:53/udp").host_ip, "100.64.0.0/10");
+        assert_eq!(port("100.64.0.9/32:80:80").host_ip, "100.64.0.9");
+        assert_eq!(parse_long("target=80,host_ip=0.0.0.0/0").unwrap().host_ip, "");
+        assert!(parse_short("10.0.0.0/33:80:80").is_err() && parse_short("[fd00::/8]:80:80").is_err());
+
+        assert!(conflicts_on_host(&port("10.0.0.0/8:80:80"), &port("10.1.0.0/16:80:80")));
+        assert!(!conflicts_on_host(&port("10.0.0.0/8:80:80"), &port("11.0.0.1:80:80")));
+        assert!(!conflicts_on_host(&port("80:80"), &port("[::]:80:80")));
     }
 
     #[test]

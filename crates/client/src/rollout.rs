@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::{Filters, Service, Task, Volume};
-use swarm_rpc::{GetCanaryRequest, ListServicesRequest};
+use swarm_api::{Filters, Node, Service, Task, Volume, port_owner};
+use swarm_rpc::{GetCanaryRequest, ListNodesRequest, ListServicesRequest};
 use swarm_spec::volume::claim::find_mount;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
@@ -133,6 +133,28 @@ impl Waiter {
     /// Returns the latest state of the rollouts.
     pub fn rollouts(&self) -> &[Rollout] {
         &self.rollouts
+    }
+
+    /// Returns warnings about published ports that have another owner on a node. The response to
+    /// the change lacks an owner that its node had not reported yet. Returns none if the managers
+    /// do not respond, because the rollouts have their result regardless.
+    pub async fn port_warnings(&self) -> Vec<String> {
+        let ids = self.rollouts.iter().map(|rollout| &rollout.target.service_id);
+        let services = ids.filter_map(|id| self.cache.services.get(id));
+        let services: Vec<_> = services.filter(|service| !service.ports().is_empty()).collect();
+        if services.is_empty() {
+            return Vec::new();
+        }
+
+        let request = async { call!(self.client, list_nodes, ListNodesRequest::default()) };
+        let Ok(Ok(response)) = timeout(CONFIRM_TIMEOUT, request).await else { return Vec::new() };
+        let nodes: Vec<&Node> = response.nodes.iter().collect();
+
+        let mut warnings = Vec::new();
+        for service in services {
+            warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
+        }
+        warnings
     }
 
     /// Waits until the progress may have changed. Returns `false`, without waiting, if all rollouts

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 
 use rtnetlink::packet_core::ErrorMessage;
 
+use crate::port_owner::PortHolder;
+
 /// Failure of a data-plane operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
@@ -46,18 +48,13 @@ pub enum NetError {
         /// A sandbox still attached to the network.
         sandbox: String,
     },
-    /// A host port is in use by another container or a host process.
-    #[error(
-        "port {}/{protocol} requested by {requested_by} is already used by {holder}",
-        .address.port()
-    )]
+    /// A host port has another owner.
+    #[error("port {}/{protocol} is already used by {holder}", .address.port())]
     PortInUse {
         /// Host address and port.
         address: SocketAddr,
         /// `tcp` or `udp`.
         protocol: &'static str,
-        /// The sandbox that requested the port.
-        requested_by: String,
         /// The current owner of the port.
         holder: PortHolder,
     },
@@ -72,18 +69,6 @@ pub enum NetError {
         /// The error returned by the kernel.
         source: io::Error,
     },
-}
-
-/// Owner of a host port.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PortHolder {
-    #[error("a host process")]
-    Process,
-    #[error("a published service")]
-    Service,
-    /// The sandbox with this ID.
-    #[error("sandbox {0}")]
-    Sandbox(String),
 }
 
 impl From<tokio::task::JoinError> for NetError {
@@ -108,6 +93,10 @@ impl NetError {
     /// Returns whether the operation failed because the object already exists.
     pub(crate) fn is_already_exists(&self) -> bool {
         self.errno() == Some(libc::EEXIST)
+    }
+
+    pub(crate) fn is_address_in_use(&self) -> bool {
+        self.errno() == Some(libc::EADDRINUSE)
     }
 
     /// Returns whether the operation failed because the object does not exist.

@@ -17,6 +17,7 @@
 //!   types.
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and
 //!   containers.
+//! - `port_owner`: the owners of the node's ports.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
@@ -37,6 +38,7 @@ mod netfilter;
 pub mod netlink;
 mod network;
 mod node;
+mod port_owner;
 mod port_range;
 mod probe;
 mod probe_retry;
@@ -52,7 +54,7 @@ pub use self::kernel::ping::find_unreachable;
 pub use self::netfilter::conntrack::InFlightFlow;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
-pub use error::{NetError, PortHolder};
+pub use error::NetError;
 pub use firewall::FirewallBlock;
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
 pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanOptions, MacvlanMode};
@@ -62,6 +64,8 @@ pub use link_options::{
 pub use node::{
     DueRepairs, NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes,
 };
+pub use node::{PortConflict, PortReport, RelayedPort};
+pub use port_owner::{PortClaim, PortHolder, PortOwner};
 pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};
 pub use swarm_wireguard::key::PublicKey;

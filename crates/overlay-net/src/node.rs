@@ -7,6 +7,8 @@
 //! - `lan_link`: attachments to macvlan and ipvlan networks; `lan_parent`: their host interfaces.
 //! - `host_ports`: host ports that forward to a single container; `port_allocator`: their
 //!   selection.
+//! - `ingress_ports`: the ports of the routing mesh; `ingress_claim`: whether one is served.
+//! - `listeners`: the ports of other programs; `relays`: ports on IPv6 addresses.
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `forwarding`: IP forwarding in the host namespace.
 //! - `sockets`: sockets inside container namespaces.
@@ -20,12 +22,16 @@ mod host;
 mod host_firewall;
 mod host_ports;
 mod host_rules;
+mod ingress_claim;
+mod ingress_ports;
 mod lan_link;
 mod lan_parent;
+mod listeners;
 mod mesh;
 mod namespace;
 mod port_allocator;
 mod port_reservation;
+mod relays;
 mod repair;
 mod restore;
 mod sandbox;
@@ -38,13 +44,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use ipnet::Ipv4Net;
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 use self::forwarding::Forwarding;
 pub use self::host::read_host_routes;
+use self::ingress_claim::IngressClaim;
+pub use self::ingress_ports::{PortConflict, PortReport};
+use self::listeners::SocketHolders;
 use self::namespace::{NamespaceFactory, ReservedIds};
 use self::port_reservation::Reservation;
+pub use self::relays::RelayedPort;
 pub use self::repair::{DueRepairs, Repair};
 pub use self::sandbox::SandboxConfig;
 use self::sockets::ResolverSockets;
@@ -61,6 +71,7 @@ use crate::network::underlay::Underlay;
 use crate::network::{
     Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
 };
+use crate::port_owner::PortClaim;
 use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
 use crate::rules::host::HostRules;
 use crate::table::{ApplyResult, Attachment, IngressPort, NetworkTable, require_ipv4, validate_id};
@@ -111,6 +122,9 @@ struct Inner {
     namespaces: NamespaceFactory,
     /// DNS sockets of new sandboxes, until [`NodeNet::open_resolver_sockets`] claims them.
     resolver_sockets: parking_lot::Mutex<BTreeMap<String, ResolverSockets>>,
+    socket_holders: SocketHolders,
+    port_owners_changed: Notify,
+    relays: watch::Sender<BTreeSet<RelayedPort>>,
 }
 
 #[derive(Debug)]
@@ -121,7 +135,9 @@ struct State {
     deleting: BTreeMap<String, watch::Receiver<()>>,
     /// IDs of the sandboxes whose namespaces are being created.
     reserved_ids: Vec<Weak<ReservedIds>>,
+    /// The requested ports of the routing mesh, including those that wait for an earlier owner.
     ingress_ports: Vec<IngressPort>,
+    ingress_claims: BTreeMap<PortClaim, IngressClaim>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,
     forwarding: Forwarding,
@@ -337,40 +353,6 @@ impl NodeNet {
         let ns = NetNs::open(&pin).ok()?;
         // The file may be a mount point on which no namespace is pinned.
         if crate::kernel::netns::is_pinned(&pin) { Some(ns) } else { None }
-    }
-
-    /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no
-    /// backends.
-    pub async fn set_ingress(&self, mut ports: Vec<IngressPort>) -> Result<()> {
-        ports.sort_unstable();
-        ports.dedup();
-
-        let mut seen = BTreeSet::new();
-        for port in &ports {
-            if port.published == 0 || port.target == 0 {
-                return Err(NetError::Invalid(
-                    "invalid ingress port: expected a number from 1 to 65535".to_owned(),
-                ));
-            }
-            if !seen.insert((port.host_ip, port.protocol, port.published)) {
-                let port = format!("{}/{}", port.published, port.protocol);
-                return Err(NetError::Invalid(format!(
-                    "ingress port {port} is published with conflicting targets"
-                )));
-            }
-        }
-
-        let mut state = self.inner.state.lock().await;
-        if state.ingress_ports != ports {
-            self.inner.records.update_ingress(&ports).await?;
-            state.ingress_ports = ports;
-        }
-
-        let mut changes = Changes::default();
-        if let Some(id) = state.ingress_network_id() {
-            state.set_network_rules(&id, &mut changes).await?;
-        }
-        self.set_host_rules(&mut state, &mut changes).await
     }
 
     /// Returns the MTU of the link with the data-path address.

@@ -27,6 +27,7 @@ use crate::kernel::sysctl::Family;
 use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
+use crate::port_owner::PortOwner;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
 
@@ -171,6 +172,13 @@ pub(crate) struct BoundPort {
     pub gateway_alias: Option<Ipv4Addr>,
 }
 
+/// A port of the routing mesh, and the owners that claimed it first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct IngressRecord {
+    pub port: IngressPort,
+    pub earlier: Vec<PortOwner>,
+}
+
 /// Store for records and namespace pins.
 #[derive(Clone)]
 pub(crate) struct RecordStore {
@@ -272,8 +280,8 @@ impl RecordStore {
         self.load_all(SANDBOX_KIND).await
     }
 
-    pub async fn load_ingress(&self) -> Result<Vec<IngressPort>> {
-        Ok(load(&self.record_path(INGRESS_KIND, "ports")).await?.unwrap_or_default())
+    pub async fn load_ingress(&self) -> Result<Vec<IngressRecord>> {
+        Ok(load(&self.record_path(INGRESS_KIND, "claims")).await?.unwrap_or_default())
     }
 
     /// Loads the data-path addresses of the other nodes.
@@ -324,8 +332,8 @@ impl RecordStore {
         save(&self.record_path(SANDBOX_KIND, &record.id), record).await
     }
 
-    pub async fn update_ingress(&self, ports: &[IngressPort]) -> Result<()> {
-        self.update(self.record_path(INGRESS_KIND, "ports"), &ports).await
+    pub async fn update_ingress(&self, ports: &[IngressRecord]) -> Result<()> {
+        self.update(self.record_path(INGRESS_KIND, "claims"), &ports).await
     }
 
     pub async fn delete_network(&self, id: &str) -> Result<()> {

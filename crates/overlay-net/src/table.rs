@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NetError, Result};
@@ -219,7 +219,7 @@ impl LanNetwork {
 /// A host port that forwards to a single container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
-    /// Host address to bind, or `None` for all addresses.
+    /// Host address to bind, or `None` for all IPv4 addresses.
     pub host_ip: Option<IpAddr>,
     /// Host port. If 0, the kernel assigns an ephemeral port.
     pub published: u16,
@@ -231,7 +231,7 @@ pub struct HostPort {
 
 /// A routing mesh port, published on every node and forwarded to a service through the ingress
 /// network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IngressPort {
     /// The transport protocol.
     pub protocol: Protocol,
@@ -241,11 +241,14 @@ pub struct IngressPort {
     pub target: u16,
     /// The service's virtual IP on the ingress network.
     pub vip: Ipv4Addr,
-    /// Node address to bind, or `None` for all addresses.
-    pub host_ip: Option<Ipv4Addr>,
+    /// The node addresses to bind, or `None` for all IPv4 addresses. An IPv6 range must have one
+    /// address or all.
+    pub host_ip: Option<IpNet>,
     /// Whether to forward only to local containers. A node without a local backend rejects
     /// connections.
     pub local: bool,
+    /// Service name, used only in messages.
+    pub service: String,
 }
 
 /// Transport protocol of a port.

@@ -269,6 +269,8 @@ mod tests {
             (CloseWait, 0, 31, true),
         ] {
             let socket = TcpSocket {
+                inode: 0,
+                is_ipv6_only: false,
                 local: "10.0.0.2:80".parse().unwrap(),
                 remote: "10.0.0.9:40000".parse().unwrap(),
                 state,

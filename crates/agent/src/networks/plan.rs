@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 use swarm_api::id::Id;
+use swarm_api::port::host_addresses;
 use swarm_api::{
     Backend, Driver, EndpointAssignment, LbPolicy, NetworkAssignment, NetworkSpec, Node,
     PeerAssignment, PortConfig, Protocol,
@@ -203,23 +204,21 @@ pub fn ingress_ports(assignments: &Assignments) -> Vec<IngressPort> {
     let mut ports = Vec::new();
     for endpoint in assignments.endpoints.values().filter(|endpoint| !endpoint.ports.is_empty()) {
         let Ok(vip) = endpoint.virtual_ip.parse() else { continue };
-        ports.extend(endpoint.ports.iter().filter_map(|port| ingress_port(port, vip)));
+        ports.extend(endpoint.ports.iter().filter_map(|port| ingress_port(port, vip, &endpoint.service_name)));
     }
     ports
 }
 
-fn ingress_port(port: &PortConfig, vip: Ipv4Addr) -> Option<IngressPort> {
+fn ingress_port(port: &PortConfig, vip: Ipv4Addr, service: &str) -> Option<IngressPort> {
     Some(IngressPort {
         protocol: to_net_protocol(port.protocol()),
         published: u16::try_from(port.published).ok()?,
         target: u16::try_from(port.target).ok()?,
         vip,
-        host_ip: match port.host_ip.as_str() {
-            "" => None,
-            // Skip the port if the address is invalid, rather than publishing it on all addresses.
-            address => Some(address.parse().ok()?),
-        },
+        // Skip the port if the address is invalid, rather than publishing it on all addresses.
+        host_ip: Some(host_addresses(&port.host_ip)?),
         local: port.local,
+        service: service.to_owned(),
     })
 }
 
@@ -229,6 +228,15 @@ pub fn to_net_protocol(protocol: Protocol) -> NetProtocol {
         Protocol::Tcp => NetProtocol::Tcp,
         Protocol::Udp => NetProtocol::Udp,
         Protocol::Sctp => NetProtocol::Sctp,
+    }
+}
+
+/// The inverse of [`to_net_protocol`].
+pub fn to_api_protocol(protocol: NetProtocol) -> Protocol {
+    match protocol {
+        NetProtocol::Tcp => Protocol::Tcp,
+        NetProtocol::Udp => Protocol::Udp,
+        NetProtocol::Sctp => Protocol::Sctp,
     }
 }
 
@@ -559,6 +567,6 @@ pub(crate) mod tests {
         );
         let ports = ingress_ports(&assignments);
         assert_eq!(ports.len(), 1, "invalid host IP should not publish on all addresses");
-        assert_eq!((ports[0].host_ip, ports[0].local), (Some(Ipv4Addr::LOCALHOST), true));
+        assert_eq!((ports[0].host_ip, ports[0].local), ("127.0.0.1/32".parse().ok(), true));
     }
 }

@@ -165,6 +165,8 @@ mod tests {
     /// Returns a connection that last received and sent data the given times ago.
     fn connection(received_ms: u64, sent_ms: u64, has_sent: bool) -> TcpSocket {
         TcpSocket {
+            inode: 0,
+            is_ipv6_only: false,
             local: "10.0.0.2:80".parse().unwrap(),
             remote: "10.0.0.9:1".parse().unwrap(),
             state: TcpState::Established,

@@ -10,6 +10,7 @@ mod device_volumes;
 mod docker_sockets;
 mod error;
 mod files;
+mod host_ports;
 mod hook;
 mod images;
 mod joined;
@@ -24,7 +25,7 @@ mod userns;
 mod volumes;
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,7 +34,7 @@ use parking_lot::Mutex;
 use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::id::IdBuf;
 use swarm_api::{
-    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, PublishMode,
+    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig,
     Task, TaskObservations, Userns, sanitize, stack,
 };
 use swarm_disk::InsufficientSpace;
@@ -50,7 +51,6 @@ use crate::images::fetch::Fetcher;
 use crate::networks::connections::ConnectionMonitor;
 use crate::networks::drain::DrainWaiter;
 use crate::networks::interface::interfaces;
-use crate::networks::plan;
 use crate::networks::requests::wait_until_served;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
@@ -118,8 +118,7 @@ impl Executor for NodeExecutor {
                 isolated,
                 tunnel_keys,
                 host_routes: host.routes.iter().map(ToString::to_string).collect(),
-                host_ports: host.tcp_ports,
-                host_udp_ports: host.udp_ports,
+                port_owners: host.port_owners,
                 firewall_blocks: host.firewall_blocks,
                 cdi_devices: access::cdi_devices(&self.0.engine).await,
                 ..self.0.node_info.describe()
@@ -503,7 +502,7 @@ impl ContainerController {
             bridge_address: self.bridge_address(),
             // Do not publish the ports before the container starts, because the previous task may
             // still hold them.
-            host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
+            host_ports: if self.is_running() { self.requested_host_ports()? } else { Vec::new() },
             proxy_protocol_ports: self.proxy_protocol_ports(),
             stack: spec::non_empty(stack::namespace(self.task.service_annotations.as_ref())),
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
@@ -524,7 +523,7 @@ impl ContainerController {
 
     /// Forwards the requested host ports to the task.
     async fn publish_ports(&self) -> Result<(), StepError> {
-        let ports = self.requested_host_ports();
+        let ports = self.requested_host_ports()?;
         if ports.is_empty() || !self.has_sandbox() {
             return Ok(());
         }
@@ -535,7 +534,7 @@ impl ContainerController {
     }
 
     fn record_ports(&self, ports: &[HostPort]) {
-        let bound = ports.iter().map(bound_port).collect();
+        let bound = ports.iter().map(host_ports::to_port_config).collect();
         *self.host_ports.lock() = bound;
     }
 
@@ -595,39 +594,8 @@ impl ContainerController {
         ports
     }
 
-    fn requested_host_ports(&self) -> Vec<HostPort> {
-        self.endpoint_ports()
-            .iter()
-            .filter(|port| port.mode() == PublishMode::Host && port.target != 0)
-            .filter_map(|port| {
-                Some(HostPort {
-                    host_ip: port.host_ip.parse::<IpAddr>().ok(),
-                    published: u16::try_from(port.published).ok()?,
-                    target: u16::try_from(port.target).ok()?,
-                    protocol: plan::to_net_protocol(port.protocol()),
-                })
-            })
-            .collect()
-    }
-}
-
-fn bound_port(port: &HostPort) -> PortConfig {
-    use swarm_overlay_net::Protocol as Net;
-    let protocol = match port.protocol {
-        Net::Tcp => swarm_api::Protocol::Tcp,
-        Net::Udp => swarm_api::Protocol::Udp,
-        Net::Sctp => swarm_api::Protocol::Sctp,
-    };
-
-    PortConfig {
-        name: String::new(),
-        protocol: protocol.into(),
-        target: port.target.into(),
-        published: port.published.into(),
-        mode: PublishMode::Host.into(),
-        host_ip: port.host_ip.map(|ip| ip.to_string()).unwrap_or_default(),
-        local: false,
-        proxy: false,
+    fn requested_host_ports(&self) -> Result<Vec<HostPort>, StepError> {
+        host_ports::requested(self.endpoint_ports()).map_err(fatal)
     }
 }
 

@@ -78,7 +78,7 @@ pub fn host_ports(task: &Task) -> String {
 
     let mut parts = Vec::new();
     for port in status.host_ports.iter().filter(|port| port.mode() == PublishMode::Host) {
-        let host = if port.host_ip.is_empty() { "*" } else { &port.host_ip };
+        let host = swarm_api::port::format_host(&port.host_ip);
         let protocol = swarm_api::port::protocol_name(port.protocol());
         parts.push(format!("{host}:{}->{}/{protocol}", port.published, port.target));
     }
@@ -113,7 +113,7 @@ fn continues_range(first: &PortConfig, length: u32, port: &PortConfig) -> bool {
 }
 
 fn format_range(first: &PortConfig, length: u32) -> String {
-    let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
+    let address = swarm_api::port::format_host(&first.host_ip);
     let published = format_span(first.published, length);
     let target = format_span(first.target, length);
     let protocol = swarm_api::port::protocol_name(first.protocol());

@@ -3,18 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::generated::disk_pressure::Level;
-use crate::generated::{DiskPressure, Node, NodeAvailability, NodeRole, NodeState, Protocol};
+use crate::generated::{DiskPressure, Node, NodeAvailability, NodeRole, NodeState};
 
 impl Node {
-    /// Returns the ports that the node reported as in use by host processes.
-    pub fn host_process_ports(&self, protocol: Protocol) -> &[u32] {
-        match (&self.description, protocol) {
-            (Some(description), Protocol::Tcp) => &description.host_ports,
-            (Some(description), Protocol::Udp) => &description.host_udp_ports,
-            _ => &[],
-        }
-    }
-
     /// Returns the reported hostname, or the node ID if none has been reported.
     pub fn hostname(&self) -> &str {
         match &self.description {

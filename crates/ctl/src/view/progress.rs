@@ -88,7 +88,12 @@ async fn track_until_final(
     loop {
         match waiter.advance().await {
             Ok(true) => {}
-            Ok(false) => return report_results(client, waiter.rollouts(), options.quiet).await,
+            Ok(false) => {
+                for warning in waiter.port_warnings().await {
+                    output::diagnostic(warning);
+                }
+                return report_results(client, waiter.rollouts(), options.quiet).await;
+            }
             Err(WaitError::Call(error)) => {
                 let context =
                     "failed to track progress (the operation continues in the background)";

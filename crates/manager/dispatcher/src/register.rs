@@ -224,8 +224,6 @@ const MAX_HOST_ROUTES: usize = 256;
 const MAX_CLIENT_ADDRS: usize = 16;
 /// Maximum number of relayed paths stored per node.
 const MAX_RELAYED_PATHS: usize = 16;
-/// Maximum number of host process ports stored per node.
-const MAX_HOST_PORTS: usize = 256;
 /// Maximum length of the error of a node's HTTP proxy, in bytes.
 const MAX_PROXY_ERROR_LEN: usize = 400;
 /// Minimum prefix length of a host route. Wider routes would leave no address space for networks.
@@ -242,8 +240,7 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
         .retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
     sanitized.relayed_paths.truncate(MAX_RELAYED_PATHS);
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
-    sanitized.host_ports.truncate(MAX_HOST_PORTS);
-    sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
+    swarm_api::port_owner::sanitize(&mut sanitized.port_owners);
     sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
     sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
 

@@ -12,13 +12,11 @@ pub enum SandboxError {
     #[error(transparent)]
     Net(NetError),
     /// The host port is used by another container or a service. Scripts match on this message.
-    #[error("bind for {address} failed: port is already allocated (by {})", describe(.holder))]
+    #[error("bind for {address} failed: port is already allocated (by {holder})")]
     PortAllocated { address: SocketAddr, holder: PortHolder },
     /// The host port is used by a host process.
-    #[error(
-        "failed to bind host port {address}/{protocol}: address already in use by a host process"
-    )]
-    PortInUse { address: SocketAddr, protocol: &'static str },
+    #[error("failed to bind host port {address}/{protocol}: address already in use by {holder}")]
+    PortInUse { address: SocketAddr, protocol: &'static str, holder: PortHolder },
     /// The node's data plane could not be opened.
     #[error("node networking is unavailable: {0}")]
     NetUnavailable(OpenNetError),
@@ -52,19 +50,11 @@ pub enum SandboxError {
     NetworkStore(#[source] std::io::Error),
 }
 
-/// Describes the owner of a port without its sandbox ID, which is internal.
-fn describe(holder: &PortHolder) -> String {
-    match holder {
-        PortHolder::Sandbox(_) => "a container".to_owned(),
-        PortHolder::Process | PortHolder::Service => holder.to_string(),
-    }
-}
-
 impl From<NetError> for SandboxError {
     fn from(error: NetError) -> Self {
         match error {
-            NetError::PortInUse { address, protocol, holder: PortHolder::Process, .. } => {
-                Self::PortInUse { address, protocol }
+            NetError::PortInUse { address, protocol, holder: holder @ PortHolder::Process(_) } => {
+                Self::PortInUse { address, protocol, holder }
             }
             NetError::PortInUse { address, holder, .. } => Self::PortAllocated { address, holder },
             error => Self::Net(error),
@@ -79,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_conflict_omits_sandbox_id() {
+    fn port_conflict_names_the_container() {
         let address = SocketAddr::from(([0, 0, 0, 0], 80));
-        let holder = PortHolder::Sandbox("node-1".to_owned());
+        let holder = PortHolder::Sandbox("node-0123456789abcdef".to_owned());
         let message = SandboxError::PortAllocated { address, holder }.to_string();
-        assert!(message.ends_with("port is already allocated (by a container)"), "{message}");
+        assert!(message.ends_with("port is already allocated (by container 0123456789ab)"), "{message}");
     }
 }

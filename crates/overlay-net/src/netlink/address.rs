@@ -34,10 +34,9 @@ pub fn list() -> io::Result<Vec<LinkAddress>> {
     request.netlink_message(libc::RTM_GETADDR, NLM_F_DUMP, SINGLE_REQUEST, |body| {
         body.raw(&[0; HEADER_LEN]);
     });
-    socket.send(&request)?;
 
     let mut addresses = Vec::new();
-    socket.receive(SINGLE_REQUEST, |body| addresses.extend(parse(body)))?;
+    socket.dump(&request, |body| addresses.extend(parse(body)))?;
     Ok(addresses)
 }
 

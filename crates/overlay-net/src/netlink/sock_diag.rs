@@ -14,6 +14,7 @@ use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute};
 // Constants missing from the `libc` crate (linux/{sock,inet}_diag.h, net/tcp_states.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const INET_DIAG_INFO: u16 = 2;
+const INET_DIAG_SKV6ONLY: u16 = 11;
 const TCP_ESTABLISHED: u8 = 1;
 const TCP_SYN_SENT: u8 = 2;
 const TCP_SYN_RECV: u8 = 3;
@@ -34,6 +35,7 @@ const LOCAL_ADDRESS_OFFSET: usize = 8;
 const REMOTE_ADDRESS_OFFSET: usize = 24;
 const RECV_QUEUE_OFFSET: usize = 56;
 const SEND_QUEUE_OFFSET: usize = 60;
+const INODE_OFFSET: usize = 68;
 const ATTRIBUTES_OFFSET: usize = 72;
 // Offsets in `struct tcp_info`.
 const LAST_DATA_SENT_OFFSET: usize = 44;
@@ -72,6 +74,10 @@ pub struct TcpSocket {
     pub unacked_bytes: u32,
     /// Not reported during the handshake and in `TIME_WAIT`.
     pub activity: Option<TcpActivity>,
+    /// Inode number, which identifies the socket in `/proc/PID/fd`.
+    pub inode: u32,
+    /// Whether an IPv6 listener does not accept IPv4 clients.
+    pub is_ipv6_only: bool,
 }
 
 /// When a connection last carried data, with the resolution of the kernel's timer tick. A direction
@@ -94,11 +100,10 @@ pub fn connected_tcp() -> Result<Vec<TcpSocket>> {
     list(libc::IPPROTO_TCP, !(1 << TCP_LISTEN))
 }
 
-/// Returns the local addresses of unconnected UDP sockets.
-pub fn bound_udp() -> Result<Vec<SocketAddr>> {
+/// Lists the unconnected UDP sockets.
+pub(crate) fn bound_udp() -> Result<Vec<TcpSocket>> {
     // The kernel reports UDP sockets with TCP states. Unconnected sockets are in `TCP_CLOSE`.
-    let sockets = list(libc::IPPROTO_UDP, 1 << TCP_CLOSE)?;
-    Ok(sockets.into_iter().map(|socket| socket.local).collect())
+    list(libc::IPPROTO_UDP, 1 << TCP_CLOSE)
 }
 
 /// Lists the sockets of `protocol` that match the `states` bitmask.
@@ -127,7 +132,8 @@ fn dump(protocol: libc::c_int, states: u32) -> std::io::Result<Vec<TcpSocket>> {
 /// Parses a `struct inet_diag_msg`.
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let [family, state] = *body.first_chunk()?;
-    let info = find_attribute(body.get(ATTRIBUTES_OFFSET..)?, INET_DIAG_INFO);
+    let attributes = body.get(ATTRIBUTES_OFFSET..)?;
+    let info = find_attribute(attributes, INET_DIAG_INFO);
 
     Some(TcpSocket {
         local: read_address(body, family, LOCAL_ADDRESS_OFFSET, LOCAL_PORT_OFFSET)?,
@@ -143,6 +149,8 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
         unread_bytes: read_u32(body, RECV_QUEUE_OFFSET)?,
         unacked_bytes: read_u32(body, SEND_QUEUE_OFFSET)?,
         activity: info.and_then(parse_activity),
+        inode: read_u32(body, INODE_OFFSET)?,
+        is_ipv6_only: find_attribute(attributes, INET_DIAG_SKV6ONLY).is_some_and(|flag| flag == [1]),
     })
 }
 
@@ -187,9 +195,10 @@ mod tests {
     fn udp_socket_is_listed_until_connected() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let local = socket.local_addr().unwrap();
-        assert!(bound_udp().unwrap().contains(&local));
+        let is_listed = || bound_udp().unwrap().iter().any(|socket| socket.local == local);
+        assert!(is_listed());
         socket.connect(local).unwrap();
-        assert!(!bound_udp().unwrap().contains(&local));
+        assert!(!is_listed());
     }
 
     #[test]

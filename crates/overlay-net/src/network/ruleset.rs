@@ -98,7 +98,7 @@ fn ingress_services(
 /// Assigns each published port an intermediate port on the ingress network's end of the uplink. The
 /// uplink port equals the published port, unless the same number is also published on another host
 /// address.
-pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
+pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(&IngressPort, u16)> {
     let mut used: BTreeSet<(Protocol, u16)> =
         ports.iter().map(|port| (port.protocol, port.published)).collect();
     let mut seen = BTreeSet::new();
@@ -113,7 +113,7 @@ pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u1
             number = free.unwrap_or(number);
             used.insert((port.protocol, number));
         }
-        assigned.push((*port, number));
+        assigned.push((port, number));
     }
     assigned
 }
@@ -131,8 +131,9 @@ mod tests {
             vip: "10.0.1.5".parse().unwrap(),
             host_ip,
             local: false,
+            service: "web".to_owned(),
         };
-        let host_ip = |last| Some(Ipv4Addr::new(192, 0, 2, last));
+        let host_ip = |last: u8| Some(ipnet::IpNet::V4(Ipv4Addr::new(192, 0, 2, last).into()));
         let ports = [port(host_ip(1), 80), port(host_ip(2), 80), port(None, u16::MAX)];
         let assigned: Vec<u16> =
             assign_uplink_ports(&ports).into_iter().map(|(_, assigned)| assigned).collect();

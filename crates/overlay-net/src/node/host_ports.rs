@@ -1,7 +1,6 @@
 //! Host ports that forward to a single container.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::port_allocator::PortAllocator;
 use super::{NodeNet, SandboxState, State};
@@ -9,7 +8,7 @@ use crate::change::Changes;
 use crate::error::{NetError, Result};
 use crate::network::assign_uplink_ports;
 use crate::port_range::PortRange;
-use crate::table::{HostPort, NODE_LOCAL_PREFIX, Protocol, Sandbox, require_ipv4};
+use crate::table::{Sandbox, require_ipv4};
 
 impl NodeNet {
     /// Publishes host ports for a sandbox. Has no effect if the sandbox already has host ports.
@@ -43,33 +42,6 @@ impl NodeNet {
         }
         self.set_host_rules(&mut state, &mut changes).await?;
         Ok(self.to_sandbox(&staged.record))
-    }
-
-    /// Returns the host ports of standalone containers, each paired with its container ID.
-    pub async fn standalone_ports(&self) -> Vec<(String, HostPort)> {
-        let state = self.inner.state.lock().await;
-
-        let mut ports = Vec::new();
-        for SandboxState { record, .. } in state.sandboxes.values() {
-            if let Some(id) = record.id.strip_prefix(NODE_LOCAL_PREFIX) {
-                ports.extend(record.ports.iter().map(|bound| (id.to_owned(), bound.port)));
-            }
-        }
-        ports
-    }
-
-    /// Returns the addresses of the sockets that reserve host ports for containers.
-    pub async fn reserved_addresses(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
-        let state = self.inner.state.lock().await;
-
-        let mut addresses = BTreeSet::new();
-        for bound in state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
-            if bound.port.protocol == protocol {
-                let ip = bound.port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-                addresses.insert(SocketAddr::new(ip, bound.port.published));
-            }
-        }
-        addresses
     }
 
     /// Removes all host ports from a sandbox.
@@ -121,9 +93,10 @@ impl NodeNet {
         }
 
         let target = (attachment.network_id.as_str(), require_ipv4("address", attachment.address)?);
-        let mut allocator = PortAllocator::new(id, target, state.gateway_aliases());
+        let mut allocator = PortAllocator::new(id, target, state.gateway_aliases(), self.inner.socket_holders.clone());
+        allocator.set_services(state.service_port_owners(), state.earlier_claims().collect());
         for (port, uplink_port) in assign_uplink_ports(&state.ingress_ports) {
-            allocator.add_service_port(port.protocol, port.published, uplink_port);
+            allocator.add_uplink_port(port.protocol, uplink_port);
         }
         for (id, other) in &state.sandboxes {
             for bound in &other.record.ports {
@@ -136,6 +109,8 @@ impl NodeNet {
         };
         let allocated = self.inner.host.links.ns().run(allocate_all).await??;
         (sandbox.record.ports, sandbox.reservations) = allocated.into_iter().unzip();
+        // The relay binds an IPv6 port again.
+        sandbox.reservations.retain(|reservation| !reservation.claim.is_ipv6());
         Ok(())
     }
 }

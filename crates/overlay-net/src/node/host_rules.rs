@@ -1,9 +1,11 @@
 //! Derives the host namespace rules from the node's networks and published ports, and commits them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, SocketAddrV4};
 
-use super::{NodeNet, State};
+use ipnet::IpNet;
+
+use super::{NodeNet, RelayedPort, State};
 use crate::change::Changes;
 use crate::error::Result;
 use crate::kernel::sysctl::Family;
@@ -11,9 +13,10 @@ use crate::link_options::Egress;
 use crate::netfilter::conntrack::Flow;
 use crate::netfilter::nftables::TableState;
 use crate::network::{Host, assign_uplink_ports};
+use crate::port_owner::PortClaim;
 use crate::record::NetworkRecord;
 use crate::rules::host::{DataPath, HostRules};
-use crate::table::{HostPort, NODE_LOCAL_PREFIX, Protocol};
+use crate::table::{NODE_LOCAL_PREFIX, Protocol};
 use crate::tunnel::encrypted_port;
 use crate::uplink;
 
@@ -29,6 +32,11 @@ impl NodeNet {
     ) -> Result<()> {
         self.update_forwarding(state).await?;
 
+        let relays = state.relayed_ports();
+        if *self.inner.relays.borrow() != relays {
+            self.inner.relays.send_replace(relays);
+        }
+
         let data_path = state.data_path(&self.inner.host);
         let desired = HostRules { data_path, ..state.host_rules() };
         let table_state = state.nftables.check_table().await?;
@@ -40,6 +48,10 @@ impl NodeNet {
         let old = state.committed_rules.take().unwrap_or_default();
         state.nftables.commit(desired.replacement_batch(), || "set host rules".to_owned()).await?;
         changes.record_rules(table_state);
+
+        if old.ports != desired.ports {
+            self.inner.port_owners_changed.notify_one();
+        }
 
         let changed: UdpPorts =
             udp_ports(&old).symmetric_difference(&udp_ports(&desired)).copied().collect();
@@ -135,30 +147,56 @@ impl State {
             }
         }
 
+        for (claim, target) in self.port_targets() {
+            if let IpNet::V4(addresses) = claim.addresses {
+                rules.ports.insert((addresses, claim.protocol, claim.port), target);
+            }
+        }
+        for claim in self.earlier_claims() {
+            if let IpNet::V4(addresses) = claim.addresses
+                && addresses.prefix_len() == addresses.max_prefix_len()
+            {
+                rules.exempt_ports.insert((addresses, claim.protocol, claim.port));
+            }
+        }
+
+        rules
+    }
+
+    fn relayed_ports(&self) -> BTreeSet<RelayedPort> {
+        let mut relays = BTreeSet::new();
+        for (claim, (address, port)) in self.port_targets() {
+            if claim.is_ipv6() {
+                relays.insert(RelayedPort { claim, target: SocketAddrV4::new(address, port) });
+            }
+        }
+        relays
+    }
+
+    /// Returns the ports that receive traffic, each with its address and port on an uplink.
+    fn port_targets(&self) -> Vec<(PortClaim, (Ipv4Addr, u16))> {
+        let mut targets = Vec::new();
+
         let ingress = self.networks.values().find(|network| network.record.ingress);
         if let Some(network) = ingress {
             let to = uplink::network_end(network.record.slot);
             for (port, uplink_port) in assign_uplink_ports(&self.ingress_ports) {
-                let key = (port.host_ip, port.protocol, port.published);
-                rules.ports.insert(key, (to, uplink_port));
+                if self.is_served(port) {
+                    targets.push((port.claim(), (to, uplink_port)));
+                }
             }
         }
 
         for bound in self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
             let Some(network) = self.networks.get(&bound.network_id) else { continue };
-            let address = match bound.port.host_ip {
-                Some(IpAddr::V4(address)) if !address.is_unspecified() => Some(address),
-                _ => None,
-            };
-
-            let HostPort { protocol, published, .. } = bound.port;
+            let claim = bound.port.claim();
             let to = (uplink::network_end(network.record.slot), bound.inner);
-            rules.ports.insert((address, protocol, published), to);
-            if bound.gateway_alias.is_some() {
-                rules.ports.insert((bound.gateway_alias, protocol, published), to);
+
+            targets.push((claim, to));
+            if let Some(alias) = bound.gateway_alias {
+                targets.push((PortClaim { addresses: IpNet::V4(alias.into()), ..claim }, to));
             }
         }
-
-        rules
+        targets
     }
 }

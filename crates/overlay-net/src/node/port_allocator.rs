@@ -5,13 +5,15 @@
 //! normally the published number, and a *spare* one if that is taken.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::port_reservation::{Reservation, reserve};
-use crate::error::{NetError, PortHolder, Result};
+use super::listeners::{self, SocketHolders};
+use super::port_reservation::{AddressCheck, Reservation, reserve};
+use crate::error::{NetError, Result};
+use crate::port_owner::{PortClaim, PortHolder, PortOwner, PortOwners};
 use crate::port_range::PortRange;
 use crate::record::BoundPort;
-use crate::table::{HostPort, Protocol, require_ipv4};
+use crate::table::{HostPort, Protocol};
 
 /// First uplink port tried for a number that is published on several host addresses. Above the
 /// default ephemeral range.
@@ -29,8 +31,13 @@ pub(super) struct PortAllocator {
     address: Ipv4Addr,
     /// Host address for each gateway of a node-local network.
     gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
-    /// Owners of each port, with their host addresses.
-    holders: HashMap<PortNumber, Vec<(Option<IpAddr>, PortHolder)>>,
+    sandboxes: PortOwners,
+    services: PortOwners,
+    /// Claims that predate a service's. A container that restarts may take its own again.
+    earlier_claims: HashSet<PortClaim>,
+    socket_holders: SocketHolders,
+    /// The port that was assigned dynamically to each target on all addresses of one family.
+    dynamic_ports: HashMap<PortNumber, u16>,
     /// Ports in use on the network's end of the uplink.
     uplink_ports: HashSet<PortNumber>,
     /// Number of spare uplink ports tried so far.
@@ -46,32 +53,41 @@ impl PortAllocator {
         sandbox_id: &str,
         (network_id, address): (&str, Ipv4Addr),
         gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
+        socket_holders: SocketHolders,
     ) -> Self {
         Self {
             sandbox_id: sandbox_id.to_owned(),
             network_id: network_id.to_owned(),
             address,
             gateways,
-            holders: HashMap::new(),
+            sandboxes: PortOwners::default(),
+            services: PortOwners::default(),
+            earlier_claims: HashSet::new(),
+            socket_holders,
+            dynamic_ports: HashMap::new(),
             uplink_ports: HashSet::new(),
             spare_counts: HashMap::new(),
             cursors: HashMap::new(),
         }
     }
 
-    /// Marks a port of the routing mesh as used on all host addresses.
-    pub fn add_service_port(&mut self, protocol: Protocol, published: u16, uplink_port: u16) {
-        self.holders.entry((protocol, published)).or_default().push((None, PortHolder::Service));
-        self.uplink_ports.insert((protocol, uplink_port));
+    /// Marks the ports of the routing mesh as used, except by the claims that predate them.
+    pub fn set_services(&mut self, services: PortOwners, earlier_claims: HashSet<PortClaim>) {
+        self.services = services;
+        self.earlier_claims = earlier_claims;
+    }
+
+    /// Marks a port on the network's end of the uplink as used.
+    pub fn add_uplink_port(&mut self, protocol: Protocol, port: u16) {
+        self.uplink_ports.insert((protocol, port));
     }
 
     /// Marks a port of a sandbox as used.
     pub fn add_sandbox_port(&mut self, sandbox_id: &str, bound: &BoundPort) {
-        let HostPort { host_ip, published, protocol, .. } = bound.port;
         let holder = PortHolder::Sandbox(sandbox_id.to_owned());
-        self.holders.entry((protocol, published)).or_default().push((host_ip, holder));
+        self.sandboxes.insert(PortOwner { claim: bound.port.claim(), holder });
         if bound.network_id == self.network_id {
-            self.uplink_ports.insert((protocol, bound.inner));
+            self.add_uplink_port(bound.port.protocol, bound.inner);
         }
     }
 
@@ -83,32 +99,35 @@ impl PortAllocator {
             return Err(NetError::Invalid(format!("invalid target port 0 for sandbox {id}")));
         }
 
-        let (address, gateway_alias) = match host_ip {
-            Some(ip) => {
-                let address = require_ipv4("host ip", ip)?;
-                (Some(address), self.gateways.get(&address).copied())
+        let gateway_alias = match host_ip {
+            Some(IpAddr::V4(address)) => self.gateways.get(&address).copied(),
+            Some(IpAddr::V6(_)) if protocol == Protocol::Sctp => {
+                return Err(NetError::Unsupported("publishing an SCTP port on IPv6".to_owned()));
             }
-            None => (None, None),
+            _ => None,
         };
         // No host interface has the gateway address of a node-local network, so bind the host
         // address that stands for it instead.
-        let bind_address = gateway_alias.or(address);
+        let bind_address = gateway_alias.map(IpAddr::V4).or(host_ip).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
 
         let cursor_key = (host_ip, protocol, range.published);
         let start = self.cursors.get(&cursor_key).copied().unwrap_or(first);
         let mut port = HostPort { host_ip, published: start, target, protocol };
-        let reservation = loop {
-            match self.try_reserve(&port, bind_address) {
-                Err(NetError::PortInUse { .. }) if port.published < last => port.published += 1,
-                result => break result?,
-            }
+        let is_dynamic = first == 0 && bind_address.is_unspecified();
+        let sibling = if is_dynamic { self.reserve_sibling(port, bind_address) } else { None };
+        let reservation = match sibling {
+            Some(reservation) => reservation,
+            None => self.reserve_first_free(&mut port, last, bind_address)?,
         };
         if first < last {
             self.cursors.insert(cursor_key, port.published);
         }
 
         // If port 0 was requested, the kernel has chosen one.
-        port.published = reservation.port;
+        port.published = reservation.claim.port;
+        if is_dynamic {
+            self.dynamic_ports.insert((protocol, target), port.published);
+        }
         let inner = self.uplink_port(&port)?;
         let bound = BoundPort {
             port,
@@ -121,26 +140,46 @@ impl PortAllocator {
         Ok((bound, reservation))
     }
 
-    fn try_reserve(&self, port: &HostPort, address: Option<Ipv4Addr>) -> Result<Reservation> {
-        if let Some(holders) = self.holders.get(&(port.protocol, port.published))
-            && let Some((_, holder)) = holders.iter().find(|(ip, _)| overlaps(*ip, port.host_ip))
-        {
-            return Err(self.in_use_error(port, holder.clone()));
-        }
-
-        reserve(address, port.protocol, port.published).map_err(|error| match error.errno() {
-            Some(libc::EADDRINUSE) => self.in_use_error(port, PortHolder::Process),
-            _ => error,
-        })
+    /// Reserves the number that the same target has in the other family, as Docker does.
+    fn reserve_sibling(&self, port: HostPort, address: IpAddr) -> Option<Reservation> {
+        let published = *self.dynamic_ports.get(&(port.protocol, port.target))?;
+        self.try_reserve(&HostPort { published, ..port }, address).ok()
     }
 
-    fn in_use_error(&self, port: &HostPort, holder: PortHolder) -> NetError {
-        NetError::PortInUse {
-            address: (port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published).into(),
-            protocol: port.protocol.name(),
-            requested_by: format!("sandbox {}", self.sandbox_id),
-            holder,
+    /// Advances `port` up to the number `last`, until it can be reserved.
+    fn reserve_first_free(&self, port: &mut HostPort, last: u16, address: IpAddr) -> Result<Reservation> {
+        loop {
+            match self.try_reserve(port, address) {
+                Err(NetError::PortInUse { .. }) if port.published < last => port.published += 1,
+                Err(NetError::PortInUse { holder: PortHolder::Process(_), .. }) => {
+                    let claim = port.claim();
+                    return Err(in_use_error(claim, self.find_process(claim)));
+                }
+                result => return result,
+            }
         }
+    }
+
+    fn try_reserve(&self, port: &HostPort, address: IpAddr) -> Result<Reservation> {
+        let claim = port.claim();
+        let service = self.services.overlapping(claim).next();
+        let service = service.filter(|_| !self.earlier_claims.contains(&claim));
+        if let Some(owner) = self.sandboxes.overlapping(claim).next().or(service) {
+            return Err(in_use_error(claim, owner.holder.clone()));
+        }
+
+        match reserve(SocketAddr::new(address, port.published), port.protocol, AddressCheck::Local) {
+            Err(error) if error.is_address_in_use() => Err(in_use_error(claim, PortHolder::Process(None))),
+            result => result,
+        }
+    }
+
+    /// Returns the process that listens on a port. It only improves an error message.
+    fn find_process(&self, claim: PortClaim) -> PortHolder {
+        let mut listeners = listeners::list(claim.protocol).unwrap_or_default();
+        listeners.retain(|listener| listener.claim.overlaps(&claim));
+        let owner = self.socket_holders.identify(&listeners).pop();
+        owner.map_or(PortHolder::Process(None), |owner| owner.holder)
     }
 
     /// Returns the intermediate port on the uplink, which only has to be unique per network and
@@ -159,14 +198,8 @@ impl PortAllocator {
     }
 }
 
-/// Returns whether bindings to two host addresses conflict. `None` stands for all addresses.
-fn overlaps(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
-    match (first, second) {
-        (Some(first), Some(second)) => {
-            first.is_unspecified() || second.is_unspecified() || first == second
-        }
-        _ => true,
-    }
+fn in_use_error(claim: PortClaim, holder: PortHolder) -> NetError {
+    NetError::PortInUse { address: claim.socket_addr(), protocol: claim.protocol.name(), holder }
 }
 
 #[cfg(test)]
@@ -175,8 +208,16 @@ mod tests {
 
     #[test]
     fn skips_used_ports_until_range_is_exhausted() {
-        let mut allocator = PortAllocator::new("a", ("net", Ipv4Addr::LOCALHOST), BTreeMap::new());
-        (1..=u16::MAX).for_each(|port| allocator.add_service_port(Protocol::Tcp, port, port));
+        let target = ("net", Ipv4Addr::LOCALHOST);
+        let mut allocator = PortAllocator::new("a", target, BTreeMap::new(), SocketHolders::default());
+        let service = PortHolder::Service("web".to_owned());
+        let mut services = PortOwners::default();
+        for port in 1..=u16::MAX {
+            let claim = PortClaim::of_socket(Protocol::Tcp, (Ipv4Addr::UNSPECIFIED, port).into());
+            services.insert(PortOwner { claim, holder: service.clone() });
+            allocator.add_uplink_port(Protocol::Tcp, port);
+        }
+        allocator.set_services(services, HashSet::new());
         let range = PortRange {
             host_ip: None,
             published: (1, u16::MAX),
@@ -185,7 +226,7 @@ mod tests {
         };
         match allocator.allocate(range) {
             Err(NetError::PortInUse { address, holder, .. }) => {
-                assert_eq!((address.port(), holder), (u16::MAX, PortHolder::Service));
+                assert_eq!((address.port(), holder), (u16::MAX, service));
             }
             other => panic!("{other:?}"),
         }

@@ -1,49 +1,85 @@
 //! Reserves published host ports by binding sockets that never listen. Conflicting binds by other
 //! containers or host processes then fail, and the kernel can assign ephemeral ports.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrIn, bind, getsockname, setsockopt,
+    AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, getsockname, setsockopt,
     socket, sockopt,
 };
 
 use crate::error::{Context, Result};
+use crate::port_owner::PortClaim;
 use crate::table::Protocol;
 
 /// A host port reservation, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    /// Port number. Assigned by the kernel if port 0 was requested.
-    pub port: u16,
-    _socket: OwnedFd,
+    /// The bound address and port. The kernel has assigned the port if 0 was requested.
+    pub claim: PortClaim,
+    socket: OwnedFd,
+}
+
+/// The addresses that a socket may be bound to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AddressCheck {
+    /// Only those that the host has.
+    Local,
+    /// Any, because the address may belong to another node or move to this one later.
+    None,
 }
 
 /// Reserves a port in the calling thread's namespace. Fails with `EADDRINUSE` if the port is in
 /// use.
 pub(crate) fn reserve(
-    address: Option<Ipv4Addr>,
+    mut address: SocketAddr,
     protocol: Protocol,
-    port: u16,
+    check: AddressCheck,
 ) -> Result<Reservation> {
-    let addr = SocketAddrV4::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED), port);
-    bind_socket(addr, protocol).context(|| format!("bind host port {addr}/{protocol}"))
+    let operation = move || format!("bind host port {address}/{protocol}");
+    let socket = bind_socket(address, protocol, check).context(operation)?;
+    // Nearly all servers set this option, and could otherwise listen on the port too.
+    setsockopt(&socket, sockopt::ReuseAddr, &false).context(operation)?;
+
+    let bound = getsockname::<SockaddrStorage>(socket.as_raw_fd()).context(operation)?;
+    let ipv4_port = bound.as_sockaddr_in().map(|bound| bound.port());
+    let ipv6_port = bound.as_sockaddr_in6().map(|bound| bound.port());
+    address.set_port(ipv4_port.or(ipv6_port).unwrap_or_default());
+    Ok(Reservation { claim: PortClaim::of_socket(protocol, address), socket })
 }
 
-fn bind_socket(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservation> {
+/// Binds a socket in the calling thread's namespace. An IPv6 socket does not receive IPv4 traffic.
+pub(crate) fn bind_socket(
+    address: SocketAddr,
+    protocol: Protocol,
+    check: AddressCheck,
+) -> nix::Result<OwnedFd> {
     let (kind, sock_protocol) = match protocol {
         Protocol::Tcp => (SockType::Stream, Some(SockProtocol::Tcp)),
         Protocol::Udp => (SockType::Datagram, Some(SockProtocol::Udp)),
         Protocol::Sctp => (SockType::Stream, Some(SockProtocol::Sctp)),
     };
-    let socket = socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC, sock_protocol)?;
+    let family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
+    let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC, sock_protocol)?;
+
+    if address.is_ipv6() {
+        setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
+    }
     if protocol == Protocol::Tcp {
         // Allow binding while closed connections of a previous owner are lingering.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
+    setsockopt(&socket, sockopt::IpFreebind, &(check == AddressCheck::None))?;
 
-    bind(socket.as_raw_fd(), &SockaddrIn::from(addr))?;
-    let port = getsockname::<SockaddrIn>(socket.as_raw_fd())?.port();
-    Ok(Reservation { port, _socket: socket })
+    bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
+    Ok(socket)
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        // A child process that has not called `exec` yet keeps the socket bound for a moment. With
+        // this option, it does not delay the next owner, and without it the delay is harmless.
+        let _ = setsockopt(&self.socket, sockopt::ReuseAddr, &true);
+    }
 }

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 use super::forwarding::Forwarding;
+use super::ingress_claim::IngressClaim;
+use super::listeners::SocketHolders;
 use super::namespace::NamespaceFactory;
-use super::port_reservation::{Reservation, reserve};
+use super::port_reservation::{AddressCheck, Reservation, reserve};
 use super::sandbox::MAX_CONCURRENT_DELETIONS;
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
@@ -23,8 +25,7 @@ use crate::netlink::link::Links;
 use crate::netlink::watch::Watch;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
-use crate::record::{BoundPort, RecordStore};
-use crate::table::require_ipv4;
+use crate::record::{BoundPort, IngressRecord, RecordStore};
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
 impl NodeNet {
@@ -41,12 +42,20 @@ impl NodeNet {
         rps::enable_global_rfs(&host_ns).await?;
 
         let records = RecordStore::open(&config.run_dir).await?;
+        let mut ingress_ports = Vec::new();
+        let mut ingress_claims = BTreeMap::new();
+        for IngressRecord { port, earlier } in records.load_ingress().await? {
+            ingress_claims.insert(port.claim(), IngressClaim::restore(port.claim(), earlier));
+            ingress_ports.push(port);
+        }
+
         let state = State {
             networks: restore_networks(&records).await?,
             sandboxes: restore_sandboxes(&records, &host_ns).await?,
             deleting: BTreeMap::new(),
             reserved_ids: Vec::new(),
-            ingress_ports: records.load_ingress().await?,
+            ingress_ports,
+            ingress_claims,
             peer_addresses: records.load_nodes().await?,
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
             conntrack: ConntrackTable::open(&host_ns).await?,
@@ -82,6 +91,9 @@ impl NodeNet {
             deletion_slots: Semaphore::new(MAX_CONCURRENT_DELETIONS),
             namespaces: NamespaceFactory::default(),
             resolver_sockets: parking_lot::Mutex::default(),
+            socket_holders: SocketHolders::default(),
+            port_owners_changed: Notify::new(),
+            relays: watch::Sender::default(),
         };
 
         let node = Self { inner: Arc::new(inner) };
@@ -118,7 +130,8 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
 fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
     let mut reservations = Vec::new();
     let mut failures = Vec::new();
-    for bound in ports {
+    // The relay of an IPv6 port has kept its socket.
+    for bound in ports.iter().filter(|bound| !bound.port.claim().is_ipv6()) {
         match restore_reservation(bound) {
             Ok(reservation) => reservations.push(reservation),
             Err(error) => failures.push(error),
@@ -133,12 +146,11 @@ fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
 }
 
 fn restore_reservation(bound: &BoundPort) -> Result<Reservation> {
-    let port = bound.port;
-    let address = match port.host_ip {
-        Some(ip) => Some(require_ipv4("host ip", ip)?),
-        None => None,
-    };
-    reserve(bound.gateway_alias.or(address), port.protocol, port.published)
+    let mut address = bound.port.claim().socket_addr();
+    if let Some(alias) = bound.gateway_alias {
+        address.set_ip(alias.into());
+    }
+    reserve(address, bound.port.protocol, AddressCheck::Local)
 }
 
 async fn restore_sandboxes(

@@ -3,8 +3,11 @@
 
 mod guard;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
 
 pub(crate) use self::guard::DataPath;
 use super::{ADDRESS_PORT, PROTOCOL_PORT, address_port, protocol_port};
@@ -21,6 +24,8 @@ use crate::uplink;
 const PORTS_MAP: &str = "ports";
 /// Map of ports published on a specific host address.
 const ADDRESS_PORTS_MAP: &str = "address-ports";
+/// Set of the addresses and ports that an earlier owner keeps.
+const EXEMPT_PORTS_SET: &str = "exempt-ports";
 /// Set of the gateway addresses of node-local networks.
 const GATEWAYS_SET: &str = "gateways";
 /// Timeout policy with the maximum idle timeout, so that the host never expires a connection
@@ -41,8 +46,8 @@ const POSTROUTING: Hook = Hook {
 const CLAMP: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
 
-/// Host address (`None` for all addresses), protocol and port number.
-pub(crate) type PortKey = (Option<Ipv4Addr>, Protocol, u16);
+/// Host addresses, protocol and port number.
+pub(crate) type PortKey = (Ipv4Net, Protocol, u16);
 
 /// Inputs to the host rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +60,8 @@ pub(crate) struct HostRules {
     pub restricted: BTreeSet<Family>,
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
+    /// Ports on single addresses that are excluded from the wider entries of `ports`.
+    pub exempt_ports: BTreeSet<PortKey>,
     /// Maps the gateway of each node-local network to the host address that receives its traffic.
     pub gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Maps the network-side end of an uplink to the source address of its egress, if that is not
@@ -121,22 +128,37 @@ impl HostRules {
 
     /// Adds the maps of published ports and the set of gateways.
     fn add_sets(&self, batch: &mut Batch) {
-        let mut wildcard = Vec::new();
-        let mut specific = Vec::new();
-        for (&key, &target) in &self.ports {
-            match key {
-                (None, ..) => wildcard.push(port_element(key, target)),
-                (Some(_), ..) => specific.push(port_element(key, target)),
-            }
-        }
         batch.add_map(PORTS_MAP, PROTOCOL_PORT, ADDRESS_PORT);
         batch.add_map(ADDRESS_PORTS_MAP, ADDRESS_PROTOCOL_PORT, ADDRESS_PORT);
-        batch.add_elements(PORTS_MAP, &wildcard);
-        batch.add_elements(ADDRESS_PORTS_MAP, &specific);
+        for subnet in self.subnets() {
+            batch.add_map(&map_name(subnet), PROTOCOL_PORT, ADDRESS_PORT);
+        }
+
+        let mut maps: BTreeMap<String, Vec<Element>> = BTreeMap::new();
+        for (&key, &(address, port)) in &self.ports {
+            let target = ElementData::Value(address_port(address, port));
+            maps.entry(map_name(key.0)).or_default().push((encode_key(key), target));
+        }
+        for (name, elements) in maps {
+            batch.add_elements(&name, &elements);
+        }
+
+        batch.add_set(EXEMPT_PORTS_SET, ADDRESS_PROTOCOL_PORT);
+        let exempt = self.exempt_ports.iter().map(|key| (encode_key(*key), ElementData::None));
+        batch.add_elements(EXEMPT_PORTS_SET, &exempt.collect::<Vec<_>>());
 
         batch.add_set(GATEWAYS_SET, IPV4_ADDR);
         let gateways = self.gateways.keys().map(|ip| (ip.octets().to_vec(), ElementData::None));
         batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
+    }
+
+    /// Returns the subnets that ports are published on, narrowest first.
+    fn subnets(&self) -> Vec<Ipv4Net> {
+        let ranges: BTreeSet<Ipv4Net> = self.ports.keys().map(|(range, ..)| *range).collect();
+        let mut subnets: Vec<Ipv4Net> = ranges.into_iter().collect();
+        subnets.retain(|range| range.prefix_len() > 0 && !is_single_address(*range));
+        subnets.sort_by_key(|subnet| Reverse(subnet.prefix_len()));
+        subnets
     }
 
     /// Adds the rules that forward published ports and gateway addresses. `from_local` matches the
@@ -147,12 +169,18 @@ impl HostRules {
         // Do not intercept traffic to a host resolver such as 127.0.0.53.
         let to_loopback = Rule::new().daddr_in_subnet(uplink::LOOPBACK);
         batch.add_rule(chain, &to_loopback.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
-        batch.add_rule(chain, &dnat_by_port(to_host));
+        let exempt = Rule::new().load_daddr_protocol_dport().in_set(EXEMPT_PORTS_SET);
+        batch.add_rule(chain, &exempt.accept());
+        for subnet in self.subnets() {
+            let to_subnet = Rule::new().daddr_in_subnet(subnet).daddr_is_local();
+            batch.add_rule(chain, &dnat_by_port(to_subnet, &map_name(subnet)));
+        }
+        batch.add_rule(chain, &dnat_by_port(to_host, PORTS_MAP));
 
         // As in Docker, a gateway address stands for the host, although no host interface has it.
         let to_gateway = from_local.clone().load_daddr().in_set(GATEWAYS_SET);
         batch.add_rule(chain, &dnat_by_address_and_port(to_gateway.clone()));
-        batch.add_rule(chain, &dnat_by_port(to_gateway));
+        batch.add_rule(chain, &dnat_by_port(to_gateway, PORTS_MAP));
         for (gateway, host) in &self.gateways {
             let rule = from_local.clone().daddr_in_subnet((*gateway).into());
             batch.add_rule(chain, &rule.dnat_to_address(*host));
@@ -168,10 +196,10 @@ fn dnat_by_address_and_port(rule: Rule) -> Rule {
         .dnat_to_loaded_with_port()
 }
 
-/// Extends `rule` to forward the ports that are published on all host addresses.
-fn dnat_by_port(rule: Rule) -> Rule {
+/// Extends `rule` to forward the ports in `map`, regardless of the host address.
+fn dnat_by_port(rule: Rule, map: &str) -> Rule {
     rule.load_protocol_dport()
-        .load_from_map(PORTS_MAP)
+        .load_from_map(map)
         .ct_timeout(MAX_IDLE_POLICY)
         .dnat_to_loaded_with_port()
 }
@@ -205,14 +233,25 @@ fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr,
     batch.add_rule("postrouting", &egress.masquerade());
 }
 
-fn port_element(key: PortKey, target: (Ipv4Addr, u16)) -> Element {
-    let (address, protocol, port) = key;
-    let (target_address, target_port) = target;
+fn is_single_address(range: Ipv4Net) -> bool {
+    range.prefix_len() == range.max_prefix_len()
+}
 
+/// Returns the name of the map for the ports on a range of addresses.
+fn map_name(range: Ipv4Net) -> String {
+    match range.prefix_len() {
+        0 => PORTS_MAP.to_owned(),
+        _ if is_single_address(range) => ADDRESS_PORTS_MAP.to_owned(),
+        length => format!("{PORTS_MAP}-{}-{length}", range.network()),
+    }
+}
+
+/// Encodes a map key, which includes the address only for a single one.
+fn encode_key((range, protocol, port): PortKey) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(12);
-    if let Some(address) = address {
-        bytes.extend(address.octets());
+    if is_single_address(range) {
+        bytes.extend(range.addr().octets());
     }
     bytes.extend(protocol_port(protocol, port));
-    (bytes, ElementData::Value(address_port(target_address, target_port)))
+    bytes
 }

@@ -118,12 +118,12 @@ fn reports_invalid_ports() {
         (
             "ports: [\"localhost:80:80\"]",
             "4:13: services.web.ports: invalid host address \"localhost\": expected an IP \
-             address, such as 127.0.0.1",
+             address, such as 127.0.0.1, or an IPv4 subnet",
         ),
         (
             "ports: [{target: 80, host_ip: here}]",
             "4:13: services.web.ports: invalid host address \"here\": expected an IP \
-             address, such as 127.0.0.1",
+             address, such as 127.0.0.1, or an IPv4 subnet",
         ),
         ("ports: [{published: 80}]", "4:13: services.web.ports: target is required"),
         (

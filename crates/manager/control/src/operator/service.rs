@@ -114,12 +114,9 @@ impl OperatorAuthorizer<'_> {
                 continue;
             }
 
-            let is_in_use = self
-                .view
-                .all::<Node>()
-                .any(|node| node.host_process_ports(port.protocol()).contains(&port.published));
-            if is_in_use {
-                let reason = format!("port {} is used by a process on a node", port.published);
+            let mut owners = self.view.all::<Node>().flat_map(Node::port_owners);
+            if let Some(owner) = owners.find(|owner| owner.overlaps(port)) {
+                let reason = format!("port {} is used by {} on a node", port.published, owner.name);
                 return Err(admin_only(self.client, &reason));
             }
         }

@@ -92,7 +92,7 @@ pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
         let port = daemon_ports.find_map(|number| ports.get(&number))?;
 
         Some(format!(
-            "node {} uses port {}/tcp for {}: these connections may reach the service instead",
+            "node {} uses port {}/tcp for {}: the service does not receive these connections",
             node.hostname(),
             port.published,
             daemon_port_purpose(node, port)?

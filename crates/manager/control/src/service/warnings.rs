@@ -36,6 +36,8 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
 
     warnings.extend(super::ports::daemon_port_warning(view, service));
     if !ports.is_empty() {
+        let nodes: Vec<&Node> = view.all::<Node>().collect();
+        warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
         warnings.extend(blocked_forwarding(view));
     }
     warnings

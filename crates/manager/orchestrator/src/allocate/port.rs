@@ -65,11 +65,12 @@ pub(crate) fn allocate_ports(
     Ok(ports)
 }
 
-/// Returns the first dynamic port that is used neither by a service nor by a host process on any
-/// node. Publishing a host process's port would intercept its traffic.
+/// Returns the first dynamic port that is used neither by a service nor by another owner on any
+/// node, where the service would not receive traffic.
 fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<PortKey>) -> Option<u32> {
-    let host_ports: BTreeSet<&u32> =
-        pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
+    let owners = pass.all_nodes().flat_map(|node| node.port_owners());
+    let host_ports: BTreeSet<u32> =
+        owners.filter(|owner| owner.protocol() == protocol).map(|owner| owner.port).collect();
     DYNAMIC_PORTS
         .clone()
         .find(|n| !used.contains(&(protocol.into(), *n)) && !host_ports.contains(n))

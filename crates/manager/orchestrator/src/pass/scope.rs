@@ -217,8 +217,8 @@ fn host_routes(node: &Node) -> &[String] {
 fn scheduling_description(node: &Node) -> Option<NodeDescription> {
     Some(NodeDescription {
         host_routes: Vec::new(),
-        host_ports: Vec::new(),
-        host_udp_ports: Vec::new(),
+        port_owners: Vec::new(),
+        floating_addresses: Vec::new(),
         firewall_blocks: Vec::new(),
         http_proxy_error: String::new(),
         relayed_paths: Vec::new(),

@@ -237,7 +237,10 @@ fn dynamic_ports_avoid_host_ports() {
     world.run_passes();
     world.edit::<Node>("a", |node| {
         let description = node.description.get_or_insert_default();
-        (description.host_ports, description.host_udp_ports) = (vec![30000], vec![30001]);
+        for (protocol, port) in [(swarm_api::Protocol::Tcp, 30000), (swarm_api::Protocol::Udp, 30001)] {
+            let owner = swarm_api::PortOwner { protocol: protocol.into(), port, ..Default::default() };
+            description.port_owners.push(owner);
+        }
     });
     world.create_service("web", 1, |s| publish_port(s, 80, 0));
     world.run_passes();

@@ -154,8 +154,8 @@ async fn services_share_port_on_different_host_addresses() {
             table.vips = vec![vip(9, 5, &[11]), vip(9, 6, &[12])];
         })
         .await;
-    let port_on = |ip, vip| IngressPort {
-        host_ip: Some(ip),
+    let port_on = |ip: Ipv4Addr, vip| IngressPort {
+        host_ip: Some(ipnet::IpNet::V4(ip.into())),
         vip: address(9, vip),
         ..ingress_port(Protocol::Tcp, 8080, 80)
     };

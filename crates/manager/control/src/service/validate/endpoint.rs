@@ -1,9 +1,9 @@
 //! Validates published ports and load balancing.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 
 use swarm_access::error::ApiError;
+use swarm_api::port::host_addresses;
 use swarm_api::{EndpointMode, EndpointSpec, LbPolicy, PortConfig, Protocol, PublishMode};
 
 use super::invalid;
@@ -61,6 +61,8 @@ fn check_proxy_protocol(
         "must be tcp: the PROXY protocol is connection-oriented"
     } else if port.mode() != PublishMode::Ingress {
         "must be published with mode ingress or local, not host"
+    } else if host_addresses(&port.host_ip).is_some_and(|range| range.addr().is_ipv6()) {
+        "must be published on IPv4: the address of an IPv6 client is not preserved"
     } else if port.published == 0 {
         "must have a published port, which the PROXY header includes"
     } else if tcp_ports_per_target.get(&port.target) != Some(&1) {
@@ -98,18 +100,13 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
         )));
     }
 
-    match port.host_ip.parse::<IpAddr>() {
-        Ok(IpAddr::V4(_)) => Ok(()),
-        Ok(IpAddr::V6(address)) => Err(ApiError::Unsupported(format!(
-            "port {} on {address}: publishing on IPv6 addresses is not supported",
-            port.published
-        ))),
-        Err(_) if port.host_ip.is_empty() => Ok(()),
-        Err(_) => Err(ApiError::Invalid(format!(
-            "EndpointSpec: invalid host address \"{}\": expected an IP address",
+    if host_addresses(&port.host_ip).is_none() {
+        return Err(ApiError::Invalid(format!(
+            "EndpointSpec: invalid host address \"{}\": expected an IP address or an IPv4 subnet",
             port.host_ip
-        ))),
+        )));
     }
+    Ok(())
 }
 
 fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {

@@ -298,8 +298,8 @@ fn rejects_invalid_endpoint_settings() {
     };
     let sctp = PortConfig { protocol: Protocol::Sctp.into(), ..published_port(80) };
     assert_rejected("sctp ports is not supported", endpoint(sctp, |_| {}));
-    let v6 = PortConfig { host_ip: "::1".into(), ..published_port(80) };
-    assert_rejected("::1", endpoint(v6, |_| {}));
+    let v6 = PortConfig { host_ip: "fd00::/8".into(), ..published_port(80) };
+    assert_rejected("or an IPv4 subnet", endpoint(v6, |_| {}));
     let name = PortConfig { host_ip: "localhost".into(), ..published_port(80) };
     assert_rejected("invalid host address \"localhost\"", endpoint(name, |_| {}));
     let both = PortConfig { local: true, mode: PublishMode::Host.into(), ..published_port(80) };

@@ -1,0 +1,139 @@
+//! Decides whether a port of the routing mesh may receive traffic on this node. Performs no I/O.
+//!
+//! A service is valid for the whole cluster, so one node cannot reject its port as it would reject
+//! a container's. Instead, the port *waits* while an earlier owner covers it. If that owner has only
+//! some of the addresses, the port is served on the others.
+
+use std::time::{Duration, Instant};
+
+use super::port_reservation::Reservation;
+use crate::port_owner::{PortClaim, PortHolder, PortOwner};
+
+/// Time for which a released port is kept for its earlier owner, which may be restarting.
+const RESTART_GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct IngressClaim {
+    claim: PortClaim,
+    earlier: Vec<EarlierOwner>,
+    /// Whether the claim has been reviewed, by this daemon or a previous one.
+    is_reviewed: bool,
+    /// Keeps other programs from binding an IPv4 port that has no earlier owner.
+    pub reservation: Option<Reservation>,
+}
+
+#[derive(Debug)]
+struct EarlierOwner {
+    owner: PortOwner,
+    absent_since: Option<Instant>,
+}
+
+impl IngressClaim {
+    pub fn new(claim: PortClaim) -> Self {
+        Self { claim, earlier: Vec::new(), is_reviewed: false, reservation: None }
+    }
+
+    /// Restores a claim with the earlier owners that a previous daemon has recorded.
+    pub fn restore(claim: PortClaim, owners: Vec<PortOwner>) -> Self {
+        let earlier = owners.into_iter().map(|owner| EarlierOwner { owner, absent_since: None });
+        Self { claim, earlier: earlier.collect(), is_reviewed: true, reservation: None }
+    }
+
+    pub fn earlier_owners(&self) -> impl Iterator<Item = &PortOwner> {
+        self.earlier.iter().map(|earlier| &earlier.owner)
+    }
+
+    /// Returns whether the port receives traffic on at least some addresses.
+    pub fn is_served(&self) -> bool {
+        // The relay of an IPv6 port has one socket, which cannot exclude addresses.
+        let blocks = |owner: &PortOwner| self.claim.is_ipv6() || owner.claim.covers(&self.claim);
+        self.is_reviewed && !self.earlier_owners().any(blocks)
+    }
+
+    /// Returns whether the claim needs no further review.
+    pub fn is_settled(&self) -> bool {
+        let is_exclusive = self.reservation.is_some() || self.claim.is_ipv6();
+        self.is_reviewed && self.earlier.is_empty() && is_exclusive
+    }
+
+    /// Updates the earlier owners. `present` are the current owners that overlap the claim.
+    pub fn review(&mut self, present: &[PortOwner], now: Instant) {
+        // Whatever appears after the port was first served is a later claim.
+        let accepts_owners = !self.is_served();
+        self.is_reviewed = true;
+
+        self.earlier.retain_mut(|earlier| {
+            if let Some(owner) = present.iter().find(|owner| owner.claim == earlier.owner.claim) {
+                *earlier = EarlierOwner { owner: owner.clone(), absent_since: None };
+                return true;
+            }
+            let absence = now - *earlier.absent_since.get_or_insert(now);
+            earlier.owner.holder.may_return() && absence < RESTART_GRACE
+        });
+
+        for owner in present {
+            let is_known = self.earlier_owners().any(|known| known.claim == owner.claim);
+            if accepts_owners && !is_known {
+                self.earlier.push(EarlierOwner { owner: owner.clone(), absent_since: None });
+            }
+        }
+    }
+
+    /// Records that the port is bound by a socket that does not listen, and is therefore not
+    /// listed. Docker reserves its ports in this way if its userland proxy is disabled.
+    pub fn yield_to_unlisted_socket(&mut self) {
+        let owner = PortOwner { claim: self.claim, holder: PortHolder::Process(None) };
+        self.earlier.push(EarlierOwner { owner, absent_since: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::Protocol;
+
+    fn claim(addresses: &str) -> PortClaim {
+        PortClaim { protocol: Protocol::Tcp, port: 80, addresses: addresses.parse().unwrap() }
+    }
+
+    fn process(addresses: &str) -> PortOwner {
+        PortOwner { claim: claim(addresses), holder: PortHolder::Process(Some("nginx".into())) }
+    }
+
+    #[test]
+    fn port_waits_only_for_an_owner_that_covers_it() {
+        for (requested, earlier, is_served) in [
+            ("0.0.0.0/0", "0.0.0.0/0", false),
+            ("192.0.2.1/32", "0.0.0.0/0", false),
+            ("192.0.2.0/24", "0.0.0.0/0", false),
+            ("192.0.2.0/24", "192.0.2.1/32", true),
+            ("0.0.0.0/0", "127.0.0.53/32", true),
+            ("::/0", "::1/128", false),
+        ] {
+            let mut port = IngressClaim::new(claim(requested));
+            port.review(&[process(earlier)], Instant::now());
+            assert_eq!(port.is_served(), is_served, "{requested} after {earlier}");
+        }
+    }
+
+    #[test]
+    fn earlier_owner_keeps_its_port_across_a_restart() {
+        let start = Instant::now();
+        let owner = [process("0.0.0.0/0")];
+        let mut port = IngressClaim::new(claim("0.0.0.0/0"));
+
+        for (seconds, present) in [(0, &owner[..]), (5, &[]), (10, &owner[..]), (15, &[]), (20, &[])] {
+            port.review(present, start + Duration::from_secs(seconds));
+            assert!(!port.is_served(), "after {seconds} s");
+        }
+        port.review(&[], start + Duration::from_secs(25));
+        assert!(port.is_served());
+    }
+
+    #[test]
+    fn process_that_binds_while_the_daemon_is_down_is_a_later_claim() {
+        let mut port = IngressClaim::restore(claim("0.0.0.0/0"), Vec::new());
+        port.review(&[process("0.0.0.0/0")], Instant::now());
+        assert!(port.is_served());
+    }
+}
