@@ -394,6 +394,7 @@ impl Networks {
             is_complete = false;
             tracing::warn!(%error, "failed to apply published ports");
         }
+        self.sandboxes().update_relays().await;
 
         last_applied.completed = if is_complete {
             Some((AppliedVersion::of(assignments), Instant::now()))
@@ -530,7 +531,9 @@ impl Networks {
         task_id: &Id<Task>,
         ports: &[HostPort],
     ) -> Result<Sandbox, NetworksError> {
-        Ok(self.shared.net.publish_ports(task_id, ports).await?)
+        let sandbox = self.shared.net.publish_ports(task_id, ports).await?;
+        self.sandboxes().update_relays().await;
+        Ok(sandbox)
     }
 
     /// Returns the task's address on the default bridge, if any.

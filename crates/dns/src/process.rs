@@ -17,7 +17,7 @@ use std::thread;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use swarm_proxy_protocol::serve_relay;
+use swarm_proxy_protocol::{serve_ipv6_relay, serve_relay};
 use swarm_supervisor::BinaryId;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
@@ -265,6 +265,11 @@ impl Process {
             WorkerSpec::Relay(relay) => {
                 let [listener, netns] = fds;
                 Box::pin(async move { Ok(serve_relay(listener.into(), netns, relay, stop).await?) })
+            }
+            WorkerSpec::Ipv6Relay(relay) => {
+                // This process already runs in the host's namespace.
+                let [socket, _netns] = fds;
+                Box::pin(async move { Ok(serve_ipv6_relay(socket, relay, stop).await?) })
             }
         }
     }

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+pub use swarm_proxy_protocol::Ipv6Relay;
 use swarm_proxy_protocol::Relay;
 use swarm_supervisor::{BinaryId, Protocol};
 
@@ -86,4 +87,7 @@ pub enum WorkerSpec {
     /// Proxy for a published port. The file descriptors are a TCP listener and the container's
     /// network namespace.
     Relay(Relay),
+    /// Relay for a port that is published on IPv6. The file descriptors are its socket and the
+    /// host's network namespace.
+    Ipv6Relay(Ipv6Relay),
 }

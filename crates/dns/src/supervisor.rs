@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 pub use self::process::Sockets;
 pub use self::state::HealthCheck;
 use self::state::{PORT_SEPARATOR, SupervisorState};
-use crate::protocol::WorkerSpec;
+use crate::protocol::{Ipv6Relay, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
 /// Configuration for starting and locating the DNS server process.
@@ -77,6 +77,11 @@ impl Supervisor {
     /// Returns the IDs of all networks that have a zone.
     pub async fn networks(&self) -> Vec<String> {
         self.with_state(|state| Ok(state.networks())).await.unwrap_or_default()
+    }
+
+    /// Returns the IPv6 relays, including those that a previous daemon has started.
+    pub async fn ipv6_relays(&self) -> Vec<Ipv6Relay> {
+        self.with_state(|state| Ok(state.ipv6_relays())).await.unwrap_or_default()
     }
 
     /// Starts a worker for a task's container. Returns `false` if its sockets have not been set
@@ -147,7 +152,7 @@ impl Supervisor {
 /// Returns the name that identifies a worker: the task ID, followed by the port for a relay.
 fn worker_name(task: &str, spec: &WorkerSpec) -> String {
     match spec {
-        WorkerSpec::Resolver(_) => task.to_owned(),
+        WorkerSpec::Resolver(_) | WorkerSpec::Ipv6Relay(_) => task.to_owned(),
         WorkerSpec::Relay(relay) => format!("{task}{PORT_SEPARATOR}{}", relay.target.port()),
     }
 }

@@ -1,9 +1,10 @@
 //! TCP proxy for published ports on services that need the original client address. The agent
 //! redirects clients to the proxy, which connects to the container, sends a PROXY protocol v2
 //! header, and then copies data in both directions. The `slots` module limits the number of
-//! connections.
+//! connections, and `ipv6` relays IPv6 clients to published ports without a header.
 #![forbid(unsafe_code)]
 
+mod ipv6;
 mod slots;
 
 use std::io;
@@ -23,6 +24,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::ipv6::{Ipv6Relay, serve_ipv6_relay};
 use self::slots::{Slot, Slots};
 
 /// Fixed header prefix: signature, version 2, TCP over IPv4, and the address block length.
@@ -75,7 +77,7 @@ pub async fn serve_relay(
             }
         };
 
-        let Some(slot) = slots.acquire(*peer.ip()) else {
+        let Some(slot) = slots.acquire((*peer.ip()).into()) else {
             tracing::debug!(
                 %peer,
                 "connection limit reached on published port; rejecting connection"

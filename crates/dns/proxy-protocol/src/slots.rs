@@ -3,7 +3,7 @@
 //! connections.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ struct SlotTable {
 }
 
 struct Connection {
-    client_ip: Ipv4Addr,
+    client_ip: IpAddr,
     last_active_ms: Arc<AtomicU64>,
     abort: CancellationToken,
 }
@@ -53,7 +53,7 @@ pub(super) struct Slot {
 #[derive(Clone, Copy)]
 struct Candidate {
     id: u64,
-    client_ip: Ipv4Addr,
+    client_ip: IpAddr,
     idle: Duration,
 }
 
@@ -64,7 +64,7 @@ impl Slots {
 
     /// Acquires a slot for a connection from `client_ip`. Returns `None` if all slots are in use
     /// and none can be evicted.
-    pub fn acquire(&self, client_ip: Ipv4Addr) -> Option<Slot> {
+    pub fn acquire(&self, client_ip: IpAddr) -> Option<Slot> {
         let now = self.elapsed_ms();
         let mut table = self.table.lock();
         if table.connections.len() >= MAX_CONNECTIONS {
@@ -105,6 +105,12 @@ impl Slot {
     pub fn touch(&self) {
         self.last_active_ms.store(self.slots.elapsed_ms(), Relaxed);
     }
+
+    /// Returns the time since the last activity.
+    pub fn idle_time(&self) -> Duration {
+        let last_active_ms = self.last_active_ms.load(Relaxed);
+        Duration::from_millis(self.slots.elapsed_ms().saturating_sub(last_active_ms))
+    }
 }
 
 impl Drop for Slot {
@@ -114,8 +120,8 @@ impl Drop for Slot {
 }
 
 /// Selects the connection to evict for a new connection from `client_ip`, and returns its ID.
-fn select_victim(candidates: &[Candidate], client_ip: Ipv4Addr) -> Option<u64> {
-    let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
+fn select_victim(candidates: &[Candidate], client_ip: IpAddr) -> Option<u64> {
+    let mut counts: HashMap<IpAddr, usize> = HashMap::new();
     for candidate in candidates {
         *counts.entry(candidate.client_ip).or_default() += 1;
     }
@@ -137,8 +143,8 @@ fn select_victim(candidates: &[Candidate], client_ip: Ipv4Addr) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn address(last: u8) -> Ipv4Addr {
-        Ipv4Addr::new(192, 0, 2, last)
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([192, 0, 2, last])
     }
 
     #[test]

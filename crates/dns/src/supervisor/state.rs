@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::DnsProcessConfig;
 use super::process::{Process, Sockets, VersionedZone, find_processes};
-use crate::protocol::WorkerSpec;
+use crate::protocol::{Ipv6Relay, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
 /// Separator between the task ID and the port in a relay name.
@@ -121,6 +121,16 @@ impl SupervisorState {
     pub fn networks(&self) -> Vec<String> {
         let inherited = self.processes.iter().flat_map(|process| process.zone_versions.keys());
         self.zones.keys().chain(inherited).cloned().collect()
+    }
+
+    pub fn ipv6_relays(&self) -> Vec<Ipv6Relay> {
+        let mut relays = Vec::new();
+        for worker in self.workers.values() {
+            if let WorkerSpec::Ipv6Relay(relay) = &worker.spec {
+                relays.push(*relay);
+            }
+        }
+        relays
     }
 
     /// Creates or reconfigures a worker. Returns whether it already has sockets.
@@ -312,7 +322,7 @@ impl Worker {
     fn has_all_zones(&self, zones: &HashMap<String, VersionedZone>) -> bool {
         match &self.spec {
             WorkerSpec::Resolver(scope) => scope.networks.iter().all(|id| zones.contains_key(id)),
-            WorkerSpec::Relay(_) => true,
+            WorkerSpec::Relay(_) | WorkerSpec::Ipv6Relay(_) => true,
         }
     }
 }

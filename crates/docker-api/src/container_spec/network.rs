@@ -249,9 +249,6 @@ fn parse_ports(
     for (name, mut bindings) in host_config.named_objects("PortBindings")? {
         let (target, protocol) = parse_port(&name)?;
 
-        let has_ipv4_binding =
-            bindings.iter().any(|binding| binding.peek("HostIp").is_none_or(|ip| ip != "::"));
-
         // A port without bindings is published on a dynamically assigned host port.
         if bindings.is_empty() {
             bindings.push(Fields::default());
@@ -261,9 +258,7 @@ fn parse_ports(
             let ip = binding.string("HostIp")?;
             let range = binding.string("HostPort")?;
             let host_ip = match ip.as_str() {
-                // Ports are published on IPv4 only, so a pair of wildcard bindings yields one port.
-                "::" if has_ipv4_binding => continue,
-                "" | "::" => None,
+                "" => None,
                 ip => Some(ip.parse::<IpAddr>().map_err(|_| {
                     Error::invalid(format!("invalid port specification: invalid IP {ip}"))
                 })?),

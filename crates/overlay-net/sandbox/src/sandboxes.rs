@@ -3,9 +3,10 @@
 mod dns;
 mod instances;
 mod networks;
+mod relays;
 mod repair;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use swarm_dns::host_config::HostResolvConf;
 use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
-use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, Sandbox, SandboxConfig};
+use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, RelayedPort, Sandbox, SandboxConfig};
 use tokio::sync::{Notify, OnceCell};
 
 pub use self::dns::ResolverConfig;
@@ -78,6 +79,8 @@ struct Inner {
     host_resolv_conf: HostResolvConf,
     /// Host resolver configuration that was last applied to all resolvers.
     applied_resolv_conf: Mutex<ResolvConf>,
+    /// The ports whose relays are running, or `None` if that is unknown.
+    applied_relays: tokio::sync::Mutex<Option<BTreeSet<RelayedPort>>>,
     repairs: RepairCounters,
 }
 
@@ -99,6 +102,7 @@ impl Sandboxes {
             resolvers: Mutex::default(),
             applied_resolv_conf: Mutex::new(host_resolv_conf.current()),
             host_resolv_conf,
+            applied_relays: tokio::sync::Mutex::default(),
             repairs: RepairCounters::default(),
         };
 
@@ -150,20 +154,25 @@ impl Sandboxes {
     /// Creates a sandbox, restores it after a daemon restart, or updates its attachments.
     pub async fn ensure(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
         self.activate_gateways(&config.ports).await?;
-        Ok(self.net().await?.ensure_sandbox(id, config).await?)
+        let sandbox = self.net().await?.ensure_sandbox(id, config).await?;
+        self.update_relays().await;
+        Ok(sandbox)
     }
 
     /// Publishes host ports for an existing sandbox. Has no effect if the sandbox already has host
     /// ports.
     pub async fn publish_ports(&self, id: &str, ports: &[PortRange]) -> Result<Sandbox> {
         self.activate_gateways(ports).await?;
-        Ok(self.net().await?.publish_ports(id, ports).await?)
+        let sandbox = self.net().await?.publish_ports(id, ports).await?;
+        self.update_relays().await;
+        Ok(sandbox)
     }
 
     /// Removes a sandbox, if it exists, and releases its addresses, host ports and resolver.
     pub async fn remove(&self, id: &str) -> Result<()> {
         self.stop_workers(id).await;
         self.net().await?.delete_sandbox(id).await?;
+        self.update_relays().await;
 
         // Release the addresses last, so that traffic for their next owner cannot reach this
         // container.
@@ -174,6 +183,7 @@ impl Sandboxes {
     /// Stops the DNS server and removes the kernel state of the default network, unless containers
     /// use them. Both are recreated on demand.
     pub async fn release_unused(&self) -> Result<()> {
+        self.update_relays().await;
         self.remove_unused_instances().await?;
         self.release_parents().await?;
         self.deactivate_default_network().await?;

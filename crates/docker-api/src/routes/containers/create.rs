@@ -144,21 +144,12 @@ async fn firewall_warnings(api: &Api, settings: &ContainerSettings) -> Vec<Strin
 fn discarded_option_warnings(settings: &ContainerSettings) -> Vec<String> {
     let has_host_ports = settings.network == NetworkMode::Host && !settings.ports.is_empty();
     let cpu_percent = settings.request["HostConfig"]["CpuPercent"].as_i64().unwrap_or(0);
-    let has_ipv6_ports = !has_host_ports && has_ipv6_only_port(settings);
 
     let warnings = [
-        (has_ipv6_ports, "Ports on [::] are published on 0.0.0.0: IPv6 is not supported"),
         (has_host_ports, "Published ports are discarded when using host network mode"),
         (cpu_percent > 0, "linux does not support CPU percent. Percent discarded."),
     ];
     warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
-}
-
-/// Returns whether a port was requested only on `[::]`.
-fn has_ipv6_only_port(settings: &ContainerSettings) -> bool {
-    let ports = settings.request["HostConfig"]["PortBindings"].as_object();
-    let mut lists = ports.into_iter().flatten().filter_map(|(_, bindings)| bindings.as_array());
-    lists.any(|list| !list.is_empty() && list.iter().all(|binding| binding["HostIp"] == "::"))
 }
 
 fn foreign_platform_warning(platform: &Platform) -> Option<String> {
@@ -203,24 +194,4 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);
     // If the network is still unknown when the container starts, the start fails.
     Ok(existing.map_or(reference, |network| network.name().to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn warns_about_port_only_on_ipv6_wildcard() {
-        for (bindings, count) in [
-            (json!([{ "HostIp": "::" }]), 1),
-            (json!([{ "HostIp": "::" }, { "HostIp": "0.0.0.0" }]), 0),
-            (json!([]), 0),
-        ] {
-            let request = json!({ "HostConfig": { "PortBindings": { "80/tcp": bindings } } });
-            let settings = ContainerSettings { request, ..ContainerSettings::default() };
-            assert_eq!(discarded_option_warnings(&settings).len(), count);
-        }
-    }
 }

@@ -9,7 +9,7 @@ use swarm_dns::protocol::WorkerSpec;
 use swarm_dns::resolv_conf::DnsOverrides;
 use swarm_dns::supervisor::{Supervisor, stop_server};
 
-use super::Sandboxes;
+use super::{Sandboxes, relays};
 use crate::error::{Result, SandboxError};
 
 /// Configuration of a sandbox's resolver.
@@ -69,6 +69,7 @@ impl Sandboxes {
     /// Restarts the DNS server if it has exited, and reopens any container sockets that were lost.
     pub(super) async fn repair_dns(&self) {
         self.reload_host_resolv_conf().await;
+        self.update_relays().await;
 
         let health = match self.dns().check_health().await {
             Ok(health) => health,
@@ -114,6 +115,7 @@ impl Sandboxes {
                 [udp.into(), tcp.into()]
             }
             WorkerSpec::Relay(relay) => net.open_proxy_fds(id, relay.target).await?,
+            WorkerSpec::Ipv6Relay(relay) => net.open_relay_fds(relays::claim(relay)).await?,
         };
         self.dns().set_sockets(id, spec, sockets).await.map_err(SandboxError::Dns)
     }
