@@ -8,8 +8,8 @@ use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Config, EndpointAssignment, Network, NetworkAssignment, Node, PeerAssignment, RegistryAuth,
-    Secret, Service, Task, Volume, VolumeAssignment,
+    Config, EndpointAssignment, FloatingAssignment, Network, NetworkAssignment, Node,
+    PeerAssignment, RegistryAuth, Secret, Service, Task, Volume, VolumeAssignment,
 };
 use swarm_http_proxy::protocol::update::ConfigItems;
 use swarm_rpc::AssignmentsMessage;
@@ -66,6 +66,8 @@ pub struct Assignments {
     pub config_templates: BTreeSet<IdBuf<Config>>,
     /// Configuration of the HTTP proxy, including private keys.
     pub http: ConfigItems,
+    /// The cluster's floating addresses, if it has any.
+    pub floating: Option<FloatingAssignment>,
 }
 
 impl Assignments {
@@ -137,6 +139,7 @@ impl Assignments {
             Item::Challenge(challenge) => {
                 self.http.challenges.insert(challenge.id.clone(), challenge.into());
             }
+            Item::Floating(floating) => self.floating = Some(floating),
             Item::Tunnel(tunnel) => {
                 self.tunnel_secrets = tunnel
                     .secrets
@@ -167,6 +170,7 @@ impl Assignments {
             Item::HttpService(service) => drop(self.http.services.remove(&service.service_id)),
             Item::Certificate(certificate) => drop(self.http.certificates.remove(&certificate.id)),
             Item::Challenge(challenge) => drop(self.http.challenges.remove(&challenge.id)),
+            Item::Floating(_) => self.floating = None,
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
     }

@@ -11,6 +11,7 @@ mod attachments;
 pub mod connections;
 pub(crate) mod dns;
 pub mod drain;
+mod floating;
 pub(crate) mod host_network;
 pub(crate) mod in_flight;
 pub mod interface;
@@ -100,6 +101,7 @@ struct Shared {
     host_network: watch::Sender<HostNetwork>,
     /// The peers without a direct tunnel.
     paths: watch::Sender<TunnelPaths>,
+    floating: watch::Sender<floating::FloatingConfig>,
     /// Networks that have no table, so the data plane does not track them.
     on_demand: Mutex<BTreeMap<IdBuf<Network>, OnDemandNetwork>>,
     internal_network_ids: Mutex<BTreeSet<IdBuf<Network>>>,
@@ -205,6 +207,7 @@ impl Networks {
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
             paths: watch::Sender::default(),
+            floating: watch::Sender::default(),
             on_demand: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),
@@ -281,6 +284,7 @@ impl Networks {
             apply,
             self.watch_host(watched, &shutdown),
             shutdown.run_until_cancelled(self.watch_paths()),
+            shutdown.run_until_cancelled(self.run_floating_addresses()),
             shutdown.run_until_cancelled(track)
         );
     }
@@ -395,6 +399,7 @@ impl Networks {
             tracing::warn!(%error, "failed to apply published ports");
         }
         self.sandboxes().update_relays().await;
+        self.configure_floating_addresses(assignments);
 
         last_applied.completed = if is_complete {
             Some((AppliedVersion::of(assignments), Instant::now()))

@@ -68,13 +68,15 @@ impl FirewallBlock {
         let Self { program, chain, .. } = self;
         match program.as_str() {
             UFW => ["in", "out"].map(|way| format!("ufw route allow {way} on swarmd+")).into(),
-            FIREWALLD => vec![format!("{program} --permanent --zone=trusted --add-interface=swarmd+")],
+            FIREWALLD => {
+                vec![format!("{program} --permanent --zone=trusted --add-interface=swarmd+")]
+            }
             NFT => ["iifname", "oifname"]
                 .map(|side| format!("nft insert rule {chain} {side} 'swarmd*' accept"))
                 .into(),
-            _ => {
-                ["-i", "-o"].map(|side| format!("{program} -I {chain} {side} swarmd+ -j ACCEPT")).into()
-            }
+            _ => ["-i", "-o"]
+                .map(|side| format!("{program} -I {chain} {side} swarmd+ -j ACCEPT"))
+                .into(),
         }
     }
 

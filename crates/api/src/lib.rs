@@ -43,6 +43,7 @@ pub mod volume;
 // Networks.
 pub mod driver;
 pub mod firewall;
+pub mod floating_address;
 pub mod interface;
 pub mod port;
 pub mod port_owner;

@@ -38,7 +38,9 @@ pub enum PortError {
     )]
     RangeMismatch(String),
     /// The host address is neither an IP address nor an IPv4 subnet.
-    #[error("invalid host address \"{0}\": expected an IP address, such as 127.0.0.1, or an IPv4 subnet")]
+    #[error(
+        "invalid host address \"{0}\": expected an IP address, such as 127.0.0.1, or an IPv4 subnet"
+    )]
     HostIp(String),
     /// The long syntax contains an unknown key.
     #[error(
@@ -180,7 +182,9 @@ pub fn host_addresses(host_ip: &str) -> Option<IpNet> {
 pub fn to_host_ip(addresses: IpNet) -> String {
     match addresses.prefix_len() {
         0 if addresses.addr().is_ipv4() => String::new(),
-        length if length == 0 || length == addresses.max_prefix_len() => addresses.addr().to_string(),
+        length if length == 0 || length == addresses.max_prefix_len() => {
+            addresses.addr().to_string()
+        }
         _ => addresses.to_string(),
     }
 }
@@ -338,7 +342,9 @@ mod tests {
         assert_eq!(port("100.64.0.9/10:53:53/udp").host_ip, "100.64.0.0/10");
         assert_eq!(port("100.64.0.9/32:80:80").host_ip, "100.64.0.9");
         assert_eq!(parse_long("target=80,host_ip=0.0.0.0/0").unwrap().host_ip, "");
-        assert!(parse_short("10.0.0.0/33:80:80").is_err() && parse_short("[fd00::/8]:80:80").is_err());
+        assert!(
+            parse_short("10.0.0.0/33:80:80").is_err() && parse_short("[fd00::/8]:80:80").is_err()
+        );
 
         assert!(conflicts_on_host(&port("10.0.0.0/8:80:80"), &port("10.1.0.0/16:80:80")));
         assert!(!conflicts_on_host(&port("10.0.0.0/8:80:80"), &port("11.0.0.1:80:80")));

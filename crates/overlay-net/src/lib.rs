@@ -18,6 +18,7 @@
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and
 //!   containers.
 //! - `port_owner`: the owners of the node's ports.
+//! - [`floating`]: addresses that move between the nodes of a LAN.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
@@ -28,6 +29,7 @@
 mod change;
 mod error;
 mod firewall;
+pub mod floating;
 mod id_layout;
 pub mod kernel;
 mod lan;

@@ -187,7 +187,11 @@ impl Network {
         let has_ipv6 = self.record.has_ipv6_egress();
         let mut interfaces = Interfaces {
             vxlan: link_index(links, &naming::vxlan(self.record.vni)),
-            uplink: link_index(links, naming::UPLINK_PEER).map(|index| Uplink { index, gateway, has_ipv6 }),
+            uplink: link_index(links, naming::UPLINK_PEER).map(|index| Uplink {
+                index,
+                gateway,
+                has_ipv6,
+            }),
             containers: BTreeMap::new(),
         };
 

@@ -165,6 +165,11 @@ fn diff_assignments(old: &Assignments, new: &Assignments) -> Vec<AssignmentChang
     let mut changes = diff(&old.networks, &new.networks, Item::Network);
     changes.extend(diff(&old.endpoints, &new.endpoints, Item::Endpoint));
     changes.extend(diff(&old.peers, &new.peers, Item::Peer));
+
+    if old.floating != new.floating {
+        let action = if new.floating.is_some() { Action::Update } else { Action::Remove };
+        changes.push(change(action, Item::Floating(new.floating.clone().unwrap_or_default())));
+    }
     changes
 }
 

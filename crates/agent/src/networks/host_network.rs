@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 use swarm_api::port::to_host_ip;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{FirewallBlock, PortOwner};
+use swarm_api::{FirewallBlock, FloatingAddressStatus, PortOwner};
 use swarm_overlay_net::PortConflict;
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use tokio::sync::watch;
@@ -46,6 +46,8 @@ pub struct HostNetwork {
     pub mtu: u32,
     /// Ports in use by anything other than services.
     pub port_owners: Vec<PortOwner>,
+    /// The floating addresses in whose subnets the host has an interface.
+    pub floating_addresses: Vec<FloatingAddressStatus>,
     /// Container and cluster traffic that the host's firewall drops.
     pub firewall_blocks: Vec<FirewallBlock>,
 }
@@ -166,6 +168,8 @@ impl Networks {
         }
 
         self.shared.host_network.send_if_modified(|current| {
+            // The elections update this field concurrently.
+            state.floating_addresses.clone_from(&current.floating_addresses);
             let differs = *current != state;
             current.clone_from(&state);
             differs

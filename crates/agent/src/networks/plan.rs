@@ -204,7 +204,12 @@ pub fn ingress_ports(assignments: &Assignments) -> Vec<IngressPort> {
     let mut ports = Vec::new();
     for endpoint in assignments.endpoints.values().filter(|endpoint| !endpoint.ports.is_empty()) {
         let Ok(vip) = endpoint.virtual_ip.parse() else { continue };
-        ports.extend(endpoint.ports.iter().filter_map(|port| ingress_port(port, vip, &endpoint.service_name)));
+        ports.extend(
+            endpoint
+                .ports
+                .iter()
+                .filter_map(|port| ingress_port(port, vip, &endpoint.service_name)),
+        );
     }
     ports
 }

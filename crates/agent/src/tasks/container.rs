@@ -10,8 +10,8 @@ mod device_volumes;
 mod docker_sockets;
 mod error;
 mod files;
-mod host_ports;
 mod hook;
+mod host_ports;
 mod images;
 mod joined;
 mod observe;
@@ -34,8 +34,8 @@ use parking_lot::Mutex;
 use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::id::IdBuf;
 use swarm_api::{
-    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig,
-    Task, TaskObservations, Userns, sanitize, stack,
+    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, Task,
+    TaskObservations, Userns, sanitize, stack,
 };
 use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
@@ -119,6 +119,7 @@ impl Executor for NodeExecutor {
                 tunnel_keys,
                 host_routes: host.routes.iter().map(ToString::to_string).collect(),
                 port_owners: host.port_owners,
+                floating_addresses: host.floating_addresses,
                 firewall_blocks: host.firewall_blocks,
                 cdi_devices: access::cdi_devices(&self.0.engine).await,
                 ..self.0.node_info.describe()

@@ -13,7 +13,8 @@ const TICK_MS: u64 = 10;
 const BUSY_FIELDS: [usize; 5] = [0, 1, 2, 5, 6];
 /// Name prefixes of host-internal interfaces. Their traffic is either already counted on another
 /// interface or never leaves the host.
-const INTERNAL_PREFIXES: [&str; 8] = ["lo", "swarmd", "veth", "docker", "br-", "virbr", "vx", "cni"];
+const INTERNAL_PREFIXES: [&str; 8] =
+    ["lo", "swarmd", "veth", "docker", "br-", "virbr", "vx", "cni"];
 
 /// Cumulative and current resource usage of a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use swarm_rpc::prelude::*;
 use crate::context::{ControlContext, stored_cluster};
 use crate::redact;
 
+pub mod floating_addresses;
 pub mod join_token;
 pub mod keys;
 mod log_settings;
@@ -61,7 +62,10 @@ pub async fn update(
             let id = cluster.id().to_owned();
 
             if let Some(spec) = &request.spec {
-                cluster.spec = Some(spec_to_store(spec, cluster.spec.as_ref())?);
+                let mut spec = spec_to_store(spec, cluster.spec.as_ref())?;
+                spec.floating_addresses =
+                    floating_addresses::canonicalize(tx.view(), &spec.floating_addresses)?;
+                cluster.spec = Some(spec);
             }
 
             rotate_join_tokens(&mut cluster, &request)?;

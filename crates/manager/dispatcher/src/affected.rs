@@ -110,6 +110,8 @@ impl Affected {
         let old_secrets = old.and_then(|old| old.keys.as_ref()).map(|keys| &keys.tunnel_secrets);
         let new_secrets = cluster.keys.as_ref().map(|keys| &keys.tunnel_secrets);
         self.all_nodes_have_local_changes |= old_secrets != new_secrets;
+        self.all_nodes_have_local_changes |=
+            old.is_some_and(|old| old.floating_addresses() != cluster.floating_addresses());
 
         // The location or credentials of a backup target may have changed.
         let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());
@@ -216,6 +218,7 @@ impl Affected {
         self.all_sessions |= versions(old, node).any(|node| node.manager_status.is_some());
 
         let current = if action == Action::Removed { None } else { Some(node) };
+        self.all_nodes_have_local_changes |= crate::floating::is_affected(view, old, current);
         if peer_list::differs(old, current) {
             self.is_urgent = true;
             self.changed_peers.insert(node.id().to_owned());

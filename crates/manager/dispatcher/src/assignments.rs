@@ -41,6 +41,8 @@ pub enum AssignmentKey {
     Challenge(IdBuf<Certificate>),
     /// Starts the HTTP proxy, and therefore follows the rest of its configuration.
     HttpSettings,
+    /// Follows the networks, which must be up before the node attracts traffic.
+    Floating,
     /// Volume ID.
     Volume(IdBuf<Volume>),
     /// Task ID.
@@ -101,6 +103,7 @@ impl Scope {
                 | AssignmentKey::RegistryAuth(_)
                 | AssignmentKey::Network(_)
                 | AssignmentKey::Volume(_)
+                | AssignmentKey::Floating
                 | AssignmentKey::Tunnel => self.node_assignments,
                 AssignmentKey::Task(id) => self.node_assignments || self.tasks.contains(id),
                 AssignmentKey::Endpoint(service_id, _) => self.services.contains(service_id),
@@ -189,6 +192,11 @@ fn add_node_assignments(
     }
 
     add_volumes(view, node.id(), view.all::<Volume>().chain(view.pending_delete()), assignments);
+
+    if let Some(floating) = crate::floating::assignment(view, node) {
+        let item = assignment::Item::Floating(floating);
+        assignments.insert(AssignmentKey::Floating, to_assignment(item));
+    }
 
     if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
         let secrets = keys.tunnel_secrets.clone();
@@ -338,6 +346,7 @@ pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
         AssignmentKey::RegistryAuth(service_id) => {
             Item::RegistryAuth(RegistryAuthAssignment { service_id: service_id.into(), auth: None })
         }
+        AssignmentKey::Floating => Item::Floating(Default::default()),
         AssignmentKey::Tunnel => Item::Tunnel(TunnelAssignment::default()),
         AssignmentKey::Network(id) => {
             Item::Network(NetworkAssignment { id: id.into(), ..Default::default() })

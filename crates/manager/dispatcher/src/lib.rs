@@ -15,6 +15,7 @@ mod drain;
 mod endpoint;
 mod eviction;
 mod feed;
+mod floating;
 mod http;
 mod http_settings;
 mod lease;

@@ -240,6 +240,7 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
         .retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
     sanitized.relayed_paths.truncate(MAX_RELAYED_PATHS);
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
+    swarm_api::floating_address::sanitize(&mut sanitized.floating_addresses);
     swarm_api::port_owner::sanitize(&mut sanitized.port_owners);
     sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
     sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);

@@ -17,6 +17,9 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     let errors = swarm_agent::remove_containers(&host.engine).await;
     let mut failures = Failures(errors.iter().map(ToString::to_string).collect());
 
+    let released = swarm_overlay_net::floating::release_all().await;
+    failures.record("failed to remove the floating addresses", released);
+
     let proxy = host.network.http_proxy.process.clone();
     failures.record("failed to stop the HTTP proxy", swarm_agent::http_proxy::stop(proxy).await);
     failures.record(

@@ -178,6 +178,7 @@ fn cluster_spec(settings: &ClusterSpec) -> ClusterSpec {
         snapshot_interval: settings.snapshot_interval,
         autolock: settings.autolock,
         http: settings.http.clone(),
+        floating_addresses: settings.floating_addresses.clone(),
         default_log_driver: settings.default_log_driver.as_ref().map(spec::log_driver),
         ..ClusterSpec::default()
     }

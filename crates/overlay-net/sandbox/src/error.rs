@@ -73,6 +73,9 @@ mod tests {
         let address = SocketAddr::from(([0, 0, 0, 0], 80));
         let holder = PortHolder::Sandbox("node-0123456789abcdef".to_owned());
         let message = SandboxError::PortAllocated { address, holder }.to_string();
-        assert!(message.ends_with("port is already allocated (by container 0123456789ab)"), "{message}");
+        assert!(
+            message.ends_with("port is already allocated (by container 0123456789ab)"),
+            "{message}"
+        );
     }
 }

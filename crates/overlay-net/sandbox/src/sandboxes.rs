@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use swarm_dns::host_config::HostResolvConf;
 use swarm_dns::resolv_conf::{DnsOverrides, ResolvConf};
 use swarm_dns::supervisor::{DnsProcessConfig, Supervisor};
-use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet, PortRange, RelayedPort, Sandbox, SandboxConfig};
+use swarm_overlay_net::{
+    NODE_LOCAL_PREFIX, NodeNet, PortRange, RelayedPort, Sandbox, SandboxConfig,
+};
 use tokio::sync::{Notify, OnceCell};
 
 pub use self::dns::ResolverConfig;

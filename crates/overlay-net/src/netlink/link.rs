@@ -28,6 +28,7 @@ use rtnetlink::{
 };
 
 pub(crate) use self::batch::Batch;
+pub(crate) use self::dump::dump_in_current_ns;
 pub(crate) use self::ipv6::{Neighbor6, Route6};
 pub(crate) use self::namespace::{NamespaceState, wait_ready_blocking};
 pub(crate) use self::neighbor::Neighbor;

@@ -150,7 +150,8 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
         unacked_bytes: read_u32(body, SEND_QUEUE_OFFSET)?,
         activity: info.and_then(parse_activity),
         inode: read_u32(body, INODE_OFFSET)?,
-        is_ipv6_only: find_attribute(attributes, INET_DIAG_SKV6ONLY).is_some_and(|flag| flag == [1]),
+        is_ipv6_only: find_attribute(attributes, INET_DIAG_SKV6ONLY)
+            .is_some_and(|flag| flag == [1]),
     })
 }
 

@@ -66,7 +66,11 @@ impl NodeNet {
     }
 
     /// Enables forwarding again if another process has disabled it.
-    pub(super) async fn repair_forwarding(&self, state: &State, changes: &mut Changes) -> Result<()> {
+    pub(super) async fn repair_forwarding(
+        &self,
+        state: &State,
+        changes: &mut Changes,
+    ) -> Result<()> {
         let host = self.inner.host.links.ns();
         for &family in state.forwarding.needed.iter().flatten() {
             if !sysctl::is_forwarding(host, family).await? {

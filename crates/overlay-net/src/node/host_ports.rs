@@ -93,7 +93,12 @@ impl NodeNet {
         }
 
         let target = (attachment.network_id.as_str(), require_ipv4("address", attachment.address)?);
-        let mut allocator = PortAllocator::new(id, target, state.gateway_aliases(), self.inner.socket_holders.clone());
+        let mut allocator = PortAllocator::new(
+            id,
+            target,
+            state.gateway_aliases(),
+            self.inner.socket_holders.clone(),
+        );
         allocator.set_services(state.service_port_owners(), state.earlier_claims().collect());
         for (port, uplink_port) in assign_uplink_ports(&state.ingress_ports) {
             allocator.add_uplink_port(port.protocol, uplink_port);

@@ -122,7 +122,9 @@ mod tests {
         let owner = [process("0.0.0.0/0")];
         let mut port = IngressClaim::new(claim("0.0.0.0/0"));
 
-        for (seconds, present) in [(0, &owner[..]), (5, &[]), (10, &owner[..]), (15, &[]), (20, &[])] {
+        for (seconds, present) in
+            [(0, &owner[..]), (5, &[]), (10, &owner[..]), (15, &[]), (20, &[])]
+        {
             port.review(present, start + Duration::from_secs(seconds));
             assert!(!port.is_served(), "after {seconds} s");
         }

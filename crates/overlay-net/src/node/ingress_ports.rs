@@ -56,7 +56,8 @@ impl NodeNet {
             state.ingress_claims.insert(claim, entry);
         }
         // However, a port that has moved to other addresses must not conflict with itself.
-        let numbers: BTreeSet<u16> = state.ingress_ports.iter().map(|port| port.published).collect();
+        let numbers: BTreeSet<u16> =
+            state.ingress_ports.iter().map(|port| port.published).collect();
         previous.retain(|claim, _| !numbers.contains(&claim.port));
 
         if self.review_claims(&mut state).await? || is_changed {
@@ -146,7 +147,8 @@ impl NodeNet {
             listener.claim.port < FIRST_EPHEMERAL_PORT
                 || services.overlapping(listener.claim).next().is_some()
         });
-        let mut owners: Vec<PortOwner> = conflicts.iter().map(|known| known.other.clone()).collect();
+        let mut owners: Vec<PortOwner> =
+            conflicts.iter().map(|known| known.other.clone()).collect();
         let earlier: BTreeSet<PortClaim> = owners.iter().map(|owner| owner.claim).collect();
 
         // A process can bind a served port while the daemon is down and has no reservation.

@@ -108,7 +108,8 @@ impl PortAllocator {
         };
         // No host interface has the gateway address of a node-local network, so bind the host
         // address that stands for it instead.
-        let bind_address = gateway_alias.map(IpAddr::V4).or(host_ip).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let bind_address =
+            gateway_alias.map(IpAddr::V4).or(host_ip).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
 
         let cursor_key = (host_ip, protocol, range.published);
         let start = self.cursors.get(&cursor_key).copied().unwrap_or(first);
@@ -147,7 +148,12 @@ impl PortAllocator {
     }
 
     /// Advances `port` up to the number `last`, until it can be reserved.
-    fn reserve_first_free(&self, port: &mut HostPort, last: u16, address: IpAddr) -> Result<Reservation> {
+    fn reserve_first_free(
+        &self,
+        port: &mut HostPort,
+        last: u16,
+        address: IpAddr,
+    ) -> Result<Reservation> {
         loop {
             match self.try_reserve(port, address) {
                 Err(NetError::PortInUse { .. }) if port.published < last => port.published += 1,
@@ -168,8 +174,11 @@ impl PortAllocator {
             return Err(in_use_error(claim, owner.holder.clone()));
         }
 
-        match reserve(SocketAddr::new(address, port.published), port.protocol, AddressCheck::Local) {
-            Err(error) if error.is_address_in_use() => Err(in_use_error(claim, PortHolder::Process(None))),
+        match reserve(SocketAddr::new(address, port.published), port.protocol, AddressCheck::Local)
+        {
+            Err(error) if error.is_address_in_use() => {
+                Err(in_use_error(claim, PortHolder::Process(None)))
+            }
             result => result,
         }
     }
@@ -209,7 +218,8 @@ mod tests {
     #[test]
     fn skips_used_ports_until_range_is_exhausted() {
         let target = ("net", Ipv4Addr::LOCALHOST);
-        let mut allocator = PortAllocator::new("a", target, BTreeMap::new(), SocketHolders::default());
+        let mut allocator =
+            PortAllocator::new("a", target, BTreeMap::new(), SocketHolders::default());
         let service = PortHolder::Service("web".to_owned());
         let mut services = PortOwners::default();
         for port in 1..=u16::MAX {

@@ -104,7 +104,8 @@ impl NodeNet {
         }
 
         self.inner.records.write_pending().await;
-        repairs.extend(Repair::new("published ports".to_owned(), self.review_ingress_ports().await));
+        repairs
+            .extend(Repair::new("published ports".to_owned(), self.review_ingress_ports().await));
         if due.host {
             repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
         }
@@ -201,7 +202,8 @@ impl NodeNet {
             // A network that was only restored has no table, and may not have its uplink yet.
             if !network.record.internal && network.table.is_some() {
                 let name = naming::uplink(&network.record.id);
-                settings.extend(sysctl::host_uplink_settings(&name, network.record.has_ipv6_egress()));
+                settings
+                    .extend(sysctl::host_uplink_settings(&name, network.record.has_ipv6_egress()));
             }
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {

@@ -28,7 +28,10 @@ pub(super) fn requested(ports: &[PortConfig]) -> Result<Vec<HostPort>, NoAddress
             None
         } else {
             let address = host_addresses(&port.host_ip).and_then(select_address);
-            Some(address.ok_or_else(|| NoAddress { port: published, host_ip: port.host_ip.clone() })?)
+            Some(
+                address
+                    .ok_or_else(|| NoAddress { port: published, host_ip: port.host_ip.clone() })?,
+            )
         };
         let protocol = plan::to_net_protocol(port.protocol());
         requested.push(HostPort { host_ip, published, target, protocol });

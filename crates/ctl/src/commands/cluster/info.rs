@@ -118,6 +118,7 @@ fn to_json(
         .set("DefaultAddressPools", pools)
         .set("DefaultUserns", cluster.map(default_userns))
         .set("DefaultDockerSocket", cluster.map(default_docker_socket))
+        .set("FloatingAddresses", cluster.map(|cluster| cluster.floating_addresses().to_vec()))
         .set("HTTPIngress", cluster.map(|cluster| http_json(&cluster.http_settings())))
 }
 
@@ -196,6 +197,9 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
             lines.push(format!(" Default Docker Socket: {}", default_docker_socket(cluster)));
             if let Some(export) = cluster.spec.as_ref().and_then(|spec| spec.log_export.as_ref()) {
                 lines.push(format!(" Log Export: {}", export.endpoint));
+            }
+            for address in cluster.floating_addresses() {
+                lines.push(format!(" Floating Address: {address}"));
             }
             lines.extend(http_lines(&cluster.http_settings()));
         }

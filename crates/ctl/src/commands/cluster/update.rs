@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::{
     AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns, docker_socket, duration,
-    userns,
+    floating_address, userns,
 };
 
 use super::edit::update_cluster;
@@ -114,6 +114,10 @@ pub struct SpecFlags {
     /// Number of automatic snapshots to retain (default: 8)
     #[arg(long, value_name = "N")]
     auto_snapshot_keep: Option<u32>,
+    /// Unused IP addresses in the subnet of the nodes, each of which is kept on one healthy node
+    /// ("none" to remove them)
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    floating_address: Vec<String>,
     #[command(flatten)]
     logs: LogFlags,
     #[command(flatten)]
@@ -137,12 +141,25 @@ impl SpecFlags {
             bail!("invalid --default-docker-socket \"default\": expected full, read-only or off");
         }
 
+        for address in self.floating_addresses().unwrap_or_default() {
+            floating_address::parse(address)?;
+        }
+
         self.logs.validate()?;
         self.http.validate(false)?;
         if let Some(expiry) = self.cert_expiry {
             validate_cert_expiry(expiry)?;
         }
         Ok(())
+    }
+
+    /// Returns the new list of floating addresses, or `None` if it is unchanged.
+    fn floating_addresses(&self) -> Option<&[String]> {
+        match self.floating_address.as_slice() {
+            [] => None,
+            [only] if only == "none" => Some(&[]),
+            addresses => Some(addresses),
+        }
     }
 
     /// Returns options that change only the certificate validity period.
@@ -167,6 +184,7 @@ impl SpecFlags {
             || self.default_userns.is_some()
             || self.default_docker_socket.is_some()
             || self.allow_privileged.is_some()
+            || self.floating_addresses().is_some()
             || self.logs.has_changes()
             || self.http.has_changes()
     }
@@ -175,6 +193,9 @@ impl SpecFlags {
         self.logs.apply(spec);
         self.http.apply(spec);
 
+        if let Some(addresses) = self.floating_addresses() {
+            spec.floating_addresses = addresses.to_vec();
+        }
         if let Some(limit) = self.task_history_limit {
             spec.task_history_limit = limit;
         }

@@ -334,8 +334,11 @@ fn write_endpoint(out: &mut PrettyOutput, service: &Service) {
     for port in ports {
         let protocol = swarm_api::port::protocol_name(port.protocol());
         let mode = swarm_api::port::mode_name(port);
-        let address =
-            if port.host_ip.is_empty() { String::new() } else { format!("{}:", swarm_api::port::format_host(&port.host_ip)) };
+        let address = if port.host_ip.is_empty() {
+            String::new()
+        } else {
+            format!("{}:", swarm_api::port::format_host(&port.host_ip))
+        };
         let proxy = if port.proxy { ", PROXY v2" } else { "" };
         let mapping = format!("{address}{} -> {}/{protocol}", port.published, port.target);
         out.0.push(format!(" {mapping} ({mode}{proxy})"));

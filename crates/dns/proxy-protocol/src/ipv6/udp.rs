@@ -64,7 +64,9 @@ pub(super) async fn serve(socket: std::net::UdpSocket, target: SocketAddrV4) -> 
         let session = match sessions.get(&flow) {
             Some(session) => Arc::clone(session),
             None => {
-                let Some(slot) = slots.acquire(client_network((*flow.client.ip()).into())) else { continue };
+                let Some(slot) = slots.acquire(client_network((*flow.client.ip()).into())) else {
+                    continue;
+                };
                 let Ok(backend) = connect(target).await else { continue };
                 let session = Arc::new(Session { backend, slot });
                 reply_tasks.spawn(relay_replies(Arc::clone(&socket), flow, Arc::clone(&session)));
@@ -105,8 +107,12 @@ async fn relay_replies(socket: Arc<UdpSocket>, flow: Flow, session: Arc<Session>
 fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<(Flow, usize)>> {
     let mut control = nix::cmsg_space!(in6_pktinfo);
     let mut parts = [IoSliceMut::new(buffer)];
-    let message =
-        recvmsg::<SockaddrIn6>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
+    let message = recvmsg::<SockaddrIn6>(
+        socket.as_raw_fd(),
+        &mut parts,
+        Some(&mut control),
+        MsgFlags::empty(),
+    )?;
 
     let Some(client) = message.address else { return Ok(None) };
     for item in message.cmsgs()? {

@@ -2,6 +2,7 @@
 //! response and never cause rejection, because nodes and labels may change later.
 
 use swarm_api::constraint::Constraint;
+use swarm_api::object::Stored;
 use swarm_api::time::{to_std, to_std_or};
 use swarm_api::*;
 use swarm_raft_store::View;

@@ -243,8 +243,13 @@ async fn operator_cannot_use_privileged_ports_or_raise_priority() {
 #[tokio::test]
 async fn operator_cannot_publish_port_used_by_host_process() {
     let (root, ci) = root_and_operator(&[]).await;
-    let owner = |protocol: Protocol, port| swarm_api::PortOwner { protocol: protocol.into(), port, ..Default::default() };
-    let port_owners = vec![owner(Protocol::Tcp, 443), owner(Protocol::Tcp, 5432), owner(Protocol::Udp, 8125)];
+    let owner = |protocol: Protocol, port| swarm_api::PortOwner {
+        protocol: protocol.into(),
+        port,
+        ..Default::default()
+    };
+    let port_owners =
+        vec![owner(Protocol::Tcp, 443), owner(Protocol::Tcp, 5432), owner(Protocol::Udp, 8125)];
     let description = NodeDescription { port_owners, ..NodeDescription::default() };
     let node = Node { id: "n1".into(), description: Some(description), ..Node::default() };
     root.write(|tx| Ok(tx.create(node.clone())?)).await.unwrap();

@@ -26,6 +26,7 @@ fn assignment_key(assignment: &Assignment) -> AssignmentKey {
         Item::Secret(s) => AssignmentKey::Secret(s.id().to_owned()),
         Item::Config(c) => AssignmentKey::Config(c.id().to_owned()),
         Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id().to_owned()),
+        Item::Floating(_) => AssignmentKey::Floating,
         Item::Tunnel(_) => AssignmentKey::Tunnel,
         Item::Network(n) => AssignmentKey::Network(n.id().to_owned()),
         Item::Peer(p) => panic!("{} has no key", p.id),

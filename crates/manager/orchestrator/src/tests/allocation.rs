@@ -237,8 +237,11 @@ fn dynamic_ports_avoid_host_ports() {
     world.run_passes();
     world.edit::<Node>("a", |node| {
         let description = node.description.get_or_insert_default();
-        for (protocol, port) in [(swarm_api::Protocol::Tcp, 30000), (swarm_api::Protocol::Udp, 30001)] {
-            let owner = swarm_api::PortOwner { protocol: protocol.into(), port, ..Default::default() };
+        for (protocol, port) in
+            [(swarm_api::Protocol::Tcp, 30000), (swarm_api::Protocol::Udp, 30001)]
+        {
+            let owner =
+                swarm_api::PortOwner { protocol: protocol.into(), port, ..Default::default() };
             description.port_owners.push(owner);
         }
     });

@@ -41,7 +41,8 @@ impl Sandboxes {
         // One port that cannot be bound must not keep the others closed.
         let mut result = Ok(());
         for relay in relays {
-            let started = self.start_worker(&worker_name(&relay), WorkerSpec::Ipv6Relay(relay)).await;
+            let started =
+                self.start_worker(&worker_name(&relay), WorkerSpec::Ipv6Relay(relay)).await;
             result = result.and(started);
         }
         result

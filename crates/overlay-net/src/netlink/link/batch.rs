@@ -82,7 +82,8 @@ impl Batch {
         self
     }
 
-    fn with_message(mut self, message: RouteNetlinkMessage, flags: u16) -> Self {
+    /// Adds any change, with its `NLM_F_*` flags.
+    pub fn with_message(mut self, message: RouteNetlinkMessage, flags: u16) -> Self {
         self.0.push((message, flags));
         self
     }

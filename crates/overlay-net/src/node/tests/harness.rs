@@ -260,7 +260,15 @@ pub fn vip(net: u8, last_octet: u8, backends: &[u8]) -> Vip {
 /// Returns a routing mesh port that forwards to VIP 10.0.9.5 on the ingress network.
 pub fn ingress_port(protocol: Protocol, published: u16, target: u16) -> IngressPort {
     let vip = address(9, 5);
-    IngressPort { protocol, published, target, vip, host_ip: None, local: false, service: "web".to_owned() }
+    IngressPort {
+        protocol,
+        published,
+        target,
+        vip,
+        host_ip: None,
+        local: false,
+        service: "web".to_owned(),
+    }
 }
 
 pub fn host_port(published: u16, target: u16, protocol: Protocol) -> HostPort {

@@ -32,7 +32,8 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
 
         if new.base.isolated_range.is_some() {
             batch.add_base_chain("isolate", FORWARD);
-            let between_containers = Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
+            let between_containers =
+                Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
             batch.add_rule("isolate", &between_containers.reject6());
         }
 

@@ -41,7 +41,10 @@ fn description() -> impl Strategy<Value = NodeDescription> {
             listen_addr: format!("{listen}:{}", ports[0]),
             tunnel_keys: honest_description("", key_addr).tunnel_keys,
             client_ports: ports.clone(),
-            port_owners: ports.into_iter().map(|port| swarm_api::PortOwner { port, ..Default::default() }).collect(),
+            port_owners: ports
+                .into_iter()
+                .map(|port| swarm_api::PortOwner { port, ..Default::default() })
+                .collect(),
             host_routes: vec!["10.0.0.0/9".into()],
             data_path_mtu: number,
             resources: Some(Resources { nano_cpus: number.into(), ..Resources::default() }),
