@@ -335,6 +335,14 @@ impl LayerEntries {
             header.set_mtime(max_mtime.map_or(entry.mtime, |max_mtime| max_mtime.min(entry.mtime)));
             header.set_size(0);
 
+            // A hard link needs them too, because its owner is set again when it is unpacked.
+            if let Content::File(node) = &entry.content
+                && let Some(value) = file_capabilities(node)
+            {
+                let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
+                tar.append_pax_extensions([(name.as_str(), value.as_slice())])?;
+            }
+
             if let Some(target) = link_target {
                 header.set_entry_type(EntryType::Link);
                 tar.append_link(&mut header, path, target.strip_prefix("/").unwrap_or(target))?;
@@ -354,10 +362,6 @@ impl LayerEntries {
                     tar.append_data(&mut header, path, text.as_slice())?;
                 }
                 Content::File(node) => {
-                    if let Some(value) = file_capabilities(node) {
-                        let name = format!("SCHILY.xattr.{CAPABILITY_XATTR}");
-                        tar.append_pax_extensions([(name.as_str(), value.as_slice())])?;
-                    }
                     let length = node.meta.len();
                     header.set_size(length);
                     let content = node.open()?.take(length);

@@ -200,9 +200,7 @@ impl Inner {
     fn indexes_listing(&self, manifests: &[String], records: &[&ImageRecord]) -> Vec<String> {
         let mut indexes = Vec::new();
         for digest in records.iter().flat_map(|record| record.pinned_digests()) {
-            if let Ok(document) = self.blobs.read_json(digest)
-                && lists_any(&document, manifests)
-            {
+            if manifests.iter().any(|manifest| !self.indexes_between(digest, manifest).is_empty()) {
                 indexes.push(digest.to_owned());
             }
         }

@@ -27,7 +27,7 @@ use super::config::ConfigFile;
 use super::digest::{self, HashingReader};
 use super::entries;
 use super::error::{ImageError, IoContext, Result};
-use super::json::{MAX_JSON_SIZE, parse_json};
+use super::json::{MAX_JSON_SIZE, parse_like_go};
 use super::{ImageStore, Inner, Names, Platform};
 use crate::excerpt;
 
@@ -120,19 +120,19 @@ impl ArchiveContents {
                 return Err(ImageError::LimitExceeded { subject, limit: MAX_FILES as u64 });
             }
 
-            let name = normalize_name(&entry_name(&entry.path_bytes())?);
-            let target = entry.link_name_bytes().map(|target| entry_name(&target)).transpose()?;
-            match entry.header().entry_type() {
+            let name = normalize_name(&entry_name(&entry.metadata.path)?);
+            let target = entry_name(&entry.metadata.link_target)?;
+            match entry.metadata.kind {
                 EntryType::Regular | EntryType::Continuous => {
                     contents.add_file(inner, name, entry)?;
                 }
                 EntryType::Symlink => {
                     let dir = name.rsplit_once('/').map_or("", |(dir, _)| dir);
-                    let target = format!("{dir}/{}", target.unwrap_or_default());
+                    let target = format!("{dir}/{target}");
                     contents.links.insert(name, normalize_name(&target));
                 }
                 EntryType::Link => {
-                    contents.links.insert(name, normalize_name(&target.unwrap_or_default()));
+                    contents.links.insert(name, normalize_name(&target));
                 }
                 _ => {}
             }
@@ -193,7 +193,7 @@ impl ArchiveContents {
 
     /// Parses a document, which must be in the archive.
     fn parse_document<T: for<'de> serde::Deserialize<'de>>(&self, name: &str) -> Result<T> {
-        parse_json(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
+        parse_like_go(self.documents.get(name).map(Vec::as_slice).unwrap_or_default(), name)
     }
 
     /// Resolves links from `name` to the name of a regular file.

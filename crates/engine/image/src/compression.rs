@@ -22,54 +22,46 @@ pub(super) enum Compression {
     None,
     Gzip,
     Zstd,
+    Bzip2,
+    Xz,
 }
 
 impl Compression {
-    /// Returns the OCI layer media type for this format.
+    /// Returns the OCI layer media type for this format. There is none for bzip2 and xz, which
+    /// Docker detects under any type.
     pub(super) fn layer_media_type(self) -> &'static str {
         match self {
-            Self::None => LAYER_TAR,
+            Self::None | Self::Bzip2 | Self::Xz => LAYER_TAR,
             Self::Gzip => LAYER_GZIP,
             Self::Zstd => LAYER_ZSTD,
         }
     }
 
-    /// Detects the format from magic bytes. Fails for bzip2 and xz, which are not valid in layers.
-    pub(super) fn detect(head: &[u8]) -> io::Result<Self> {
+    /// Detects the format from magic bytes.
+    pub(super) fn detect(head: &[u8]) -> Self {
         match head {
-            [0x1f, 0x8b, ..] => Ok(Self::Gzip),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(Self::Zstd),
-            [b'B', b'Z', b'h', ..] => Err(unsupported("bzip2")),
-            [0xfd, b'7', b'z', b'X', b'Z', ..] => Err(unsupported("xz")),
-            _ => Ok(Self::None),
+            [0x1f, 0x8b, ..] => Self::Gzip,
+            // The second pattern is a skippable frame (RFC 8878, section 3.1.2).
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
+            [b'B', b'Z', b'h', ..] => Self::Bzip2,
+            [0xfd, b'7', b'z', b'X', b'Z', ..] => Self::Xz,
+            _ => Self::None,
         }
     }
 }
 
-/// Decompresses an archive in any common format, including formats that layers do not support.
+/// Decompresses an archive in any common format.
 pub fn decompress_any<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
-    Ok(match reader.fill_buf()? {
-        [b'B', b'Z', b'h', ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
-        [0xfd, b'7', b'z', b'X', b'Z', ..] => {
-            Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY_KIB))
-        }
-        _ => decompress(reader)?.0,
-    })
+    Ok(decompress(reader)?.0)
 }
 
-/// Decompresses bzip2 and xz input. Formats that are valid for layers pass through unchanged.
+/// Decompresses bzip2 and xz input. Formats with a media type pass through unchanged.
 pub(super) fn to_layer_format<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     match Compression::detect(reader.fill_buf()?) {
-        Ok(_) => Ok(Box::new(reader)),
-        Err(_) => decompress_any(reader),
+        Compression::None | Compression::Gzip | Compression::Zstd => Ok(Box::new(reader)),
+        Compression::Bzip2 | Compression::Xz => decompress_any(reader),
     }
-}
-
-fn unsupported(name: &str) -> io::Error {
-    let message = format!("{name} compression is not supported; use gzip, zstd or no compression");
-    io::Error::new(io::ErrorKind::Unsupported, message)
 }
 
 /// Returns a decompressing reader and the detected format.
@@ -77,7 +69,7 @@ pub(super) fn decompress<'a>(
     reader: impl Read + 'a,
 ) -> io::Result<(Box<dyn Read + 'a>, Compression)> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
-    let compression = Compression::detect(reader.fill_buf()?)?;
+    let compression = Compression::detect(reader.fill_buf()?);
 
     let decoded: Box<dyn Read + 'a> = match compression {
         Compression::None => Box::new(reader),
@@ -87,6 +79,24 @@ pub(super) fn decompress<'a>(
             decoder.window_log_max(ZSTD_WINDOW_LOG)?;
             Box::new(decoder)
         }
+        Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
+        Compression::Xz => {
+            Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY_KIB))
+        }
     };
     Ok((decoded, compression))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zstd_may_start_with_a_skippable_frame() {
+        let mut blob = b"\x5e\x2a\x4d\x18\x02\0\0\0no".to_vec();
+        blob.extend(zstd::encode_all(&b"content"[..], 1).unwrap());
+
+        let decoded = io::read_to_string(decompress_any(&blob[..]).unwrap()).unwrap();
+        assert_eq!(decoded, "content");
+    }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::digest;
 use super::error::Result;
-use super::json::parse_json;
+use super::json::parse_like_go;
 
 /// Default settings for containers created from an image. Missing and empty fields are equivalent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +30,9 @@ pub struct ImageConfig {
     /// Environment variables in `NAME=value` form.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "string_or_list", skip_serializing_if = "Vec::is_empty")]
     pub entrypoint: Vec<String>,
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "string_or_list", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
     /// Paths at which volumes are mounted. Relative paths start at the root directory.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
@@ -50,7 +50,7 @@ pub struct ImageConfig {
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// Shell and arguments for shell-form instructions. Used by builds.
-    #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "string_or_list", skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
 }
 
@@ -119,7 +119,7 @@ impl ConfigFile {
     /// Parses and validates a config. Old images may omit the platform, which then defaults to the
     /// host's.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let mut config: Self = parse_json(bytes, "image configuration")?;
+        let mut config: Self = parse_like_go(bytes, "image configuration")?;
 
         if config.os.is_empty() {
             config.os = "linux".to_owned();
@@ -156,9 +156,45 @@ pub(super) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
+/// Deserializes a command, for which Docker also accepts a single argument.
+fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string or a list of strings")]
+    enum Command {
+        Argument(String),
+        List(Vec<Option<String>>),
+    }
+
+    Ok(match Option::<Command>::deserialize(deserializer)? {
+        None => Vec::new(),
+        Some(Command::Argument(argument)) => vec![argument],
+        Some(Command::List(list)) => list.into_iter().map(Option::unwrap_or_default).collect(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reads_json_like_go() {
+        let text = r#"{"Config": {
+            "user": "first", "USER": "last", "cmd": "ls", "Entrypoint": ["a", null],
+            "ExposedPorts": {"80/tcp": null}, "Healthcheck": {"test": ["NONE"], "Retries": null},
+            "Labels": {"null": null, "text": "?\ud800 \\ud800 \ud83d\ude00"}
+        }, "RootFS": {"diff_ids": null}, "history": [null]}"#;
+        let bytes: Vec<u8> = text.bytes().map(|b| if b == b'?' { 0xff } else { b }).collect();
+
+        let config = ConfigFile::parse(&bytes).unwrap().config;
+
+        assert_eq!(config.user, "last");
+        assert_eq!(config.cmd, ["ls"]);
+        assert_eq!(config.entrypoint, ["a", ""]);
+        assert!(config.exposed_ports.contains_key("80/tcp"));
+        assert_eq!(config.healthcheck.unwrap().test, ["NONE"]);
+        assert_eq!(config.labels["null"], "");
+        assert_eq!(config.labels["text"], "\u{fffd}\u{fffd} \\ud800 \u{1f600}");
+    }
 
     #[test]
     fn null_config_fields_use_defaults() {

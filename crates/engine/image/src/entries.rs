@@ -1,15 +1,24 @@
-//! Bounded reader for untrusted tar archives.
+//! Bounded reader for untrusted tar archives, which reads them as Go's `archive/tar` does.
 //!
-//! The `tar` crate buffers entry metadata (long names, PAX records and sparse maps) at the size
-//! declared by the archive. Zeros compress well, so a small archive could consume gigabytes of
-//! memory. This module limits headers to [`MAX_HEADER_BYTES`] per entry.
+//! Docker and the vulnerability scanners use that package, so it defines which files a layer has.
+//! The reader of the `tar` crate differs: it splits PAX records at newlines, which corrupts binary
+//! attributes and lets their values pose as other records. It also buffers metadata at the size
+//! that the archive declares, whereas this module limits it to [`MAX_HEADER_BYTES`] per entry.
 
-use std::cell::Cell;
+mod header;
+mod pax;
+mod sparse;
+#[cfg(test)]
+mod tests;
+
 use std::io::{self, Read};
-use std::rc::Rc;
 
-use tar::Entry;
+use tar::EntryType;
 
+pub(super) use self::header::Metadata;
+use self::header::{BLOCK_SIZE, Block};
+use self::pax::Records;
+use self::sparse::Layout;
 use super::error::{ImageError, Result};
 use crate::excerpt;
 
@@ -20,82 +29,141 @@ const MAX_HEADER_BYTES: u64 = 1 << 20;
 /// Maximum unpacked image size in bytes. The largest real images are tens of gigabytes.
 pub(super) const MAX_UNPACKED_SIZE: u64 = 128 << 30;
 
-/// Tar block size in bytes.
-const BLOCK_SIZE: usize = 512;
-
-/// Reader with an adjustable byte limit. Pads the final block with zeros because Go clients may
-/// omit the trailing padding.
-pub(super) struct LimitedReader<R> {
-    inner: R,
-    state: Rc<ReadState>,
-    /// Number of bytes read, including padding.
-    position: usize,
-    /// Whether the input was truncated in the middle of a file.
+/// Entry of an archive. Reading it yields the content of the file, with holes as zeros.
+pub(super) struct Entry<'a> {
+    pub metadata: Metadata,
+    layout: Layout,
+    input: &'a mut dyn Read,
+    /// Whether a read has hit the end of the archive.
     is_truncated: bool,
 }
 
-/// State that a [`LimitedReader`] shares with [`for_each`], because the `tar` crate owns the
-/// reader.
-#[derive(Default)]
-struct ReadState {
-    remaining_bytes: Cell<u64>,
-    /// Whether the most recent read failed.
-    has_failed: Cell<bool>,
-    /// Whether the input ended after at least one complete block.
-    has_ended: Cell<bool>,
+impl Entry<'_> {
+    /// Returns the size of the file in bytes, including holes.
+    pub(super) fn size(&self) -> u64 {
+        self.layout.file_size()
+    }
 }
 
-impl<R: Read> Read for LimitedReader<R> {
+impl Read for Entry<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let result = self.read_limited(buf);
-        self.state.has_failed.set(result.is_err());
+        let result = self.layout.read(&mut *self.input, buf);
+        if let Err(error) = &result {
+            self.is_truncated = error.kind() == io::ErrorKind::UnexpectedEof;
+        }
         result
     }
 }
 
-impl<R: Read> LimitedReader<R> {
-    fn read_limited(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let remaining = self.state.remaining_bytes.get();
-        if remaining == 0 && !buf.is_empty() {
-            let message = format!("entry headers exceed {MAX_HEADER_BYTES} bytes");
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
-        }
+/// Reason why the headers of an entry cannot be read. It never quotes a header, which contains
+/// arbitrary bytes if the input is not an archive.
+#[derive(Debug, thiserror::Error)]
+enum HeaderError {
+    #[error("not a valid tar archive")]
+    Malformed,
+    #[error("entry headers exceed {MAX_HEADER_BYTES} bytes")]
+    TooLarge,
+    /// Tools that ignore PAX records would find other entries in the archive.
+    #[error("PAX size {pax} does not match header size {header}")]
+    ConflictingSizes { path: String, pax: u64, header: u64 },
+    #[error(transparent)]
+    Read(#[from] io::Error),
+}
 
-        let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
-        let mut count = self.inner.read(&mut buf[..max_len])?;
-
-        let is_at_end = count == 0 && max_len > 0;
-        if is_at_end {
-            self.state.has_ended.set(self.position >= BLOCK_SIZE);
-
-            // The limit exceeds `MAX_HEADER_BYTES` only while file data is being read. Padding
-            // that data would turn a truncated file into one that ends with zeros.
-            self.is_truncated |= remaining > MAX_HEADER_BYTES;
-            if !self.is_truncated {
-                count = max_len.min(self.position.next_multiple_of(BLOCK_SIZE) - self.position);
-                buf[..count].fill(0);
+impl HeaderError {
+    fn into_image_error(self, subject: &str) -> ImageError {
+        match &self {
+            Self::Read(error) => read_error(subject, error),
+            Self::ConflictingSizes { path, .. } => {
+                ImageError::UnsafeEntry { path: path.clone(), reason: self.to_string() }
             }
+            Self::Malformed | Self::TooLarge => ImageError::Invalid(format!("{subject}: {self}")),
         }
-
-        self.position += count;
-        self.state.remaining_bytes.set(remaining - count as u64);
-        Ok(count)
     }
 }
 
-impl ReadState {
-    /// Converts an error of the `tar` crate. Its own messages quote unparsable header fields, which
-    /// contain arbitrary bytes if the input is not an archive, so only the errors of the underlying
-    /// reader are passed on.
-    fn archive_error(&self, subject: &str, error: &io::Error) -> ImageError {
-        if self.has_failed.get() {
-            read_error(subject, error)
-        } else if self.has_ended.get() {
-            read_error(subject, &io::ErrorKind::UnexpectedEof.into())
-        } else {
-            ImageError::Invalid(format!("{subject}: not a valid tar archive"))
+/// Reads the headers of one entry, up to its content.
+struct HeaderReader<'a> {
+    input: &'a mut dyn Read,
+    /// Number of header bytes that the entry may still use.
+    budget: u64,
+}
+
+impl HeaderReader<'_> {
+    /// Returns the next entry, or `None` at the end of the archive. `is_first` means that nothing
+    /// has shown yet that the input is an archive.
+    fn read_entry(&mut self, is_first: bool) -> Result<Option<(Metadata, Layout)>, HeaderError> {
+        let mut records = Records::default();
+        let mut long_name = Vec::new();
+        let mut long_link = Vec::new();
+
+        let block = loop {
+            let Some(block) = self.read_header(is_first)? else { return Ok(None) };
+            match block.kind() {
+                EntryType::XHeader => records = Records::parse(&self.read_extension(&block)?)?,
+                EntryType::GNULongName => long_name = self.read_extension(&block)?,
+                EntryType::GNULongLink => long_link = self.read_extension(&block)?,
+                // Docker ignores global records.
+                EntryType::XGlobalHeader => drop(self.read_extension(&block)?),
+                _ => break block,
+            }
+        };
+
+        let mut metadata = block.metadata()?;
+        records.apply(&mut metadata)?;
+        metadata.apply_long_names(&long_name, &long_link);
+        metadata.detect_old_directory(&block);
+
+        let stored_size = if metadata.has_content() { records.size(&block, &metadata)? } else { 0 };
+        let layout = sparse::read_layout(self, &block, &records, &mut metadata, stored_size)?;
+        Ok(Some((metadata, layout)))
+    }
+
+    /// Reads a header. Returns `None` for the end-of-archive marker, which Go clients may omit.
+    fn read_header(&mut self, is_first: bool) -> Result<Option<Block>, HeaderError> {
+        self.charge(BLOCK_SIZE as u64)?;
+        let mut bytes = Vec::with_capacity(BLOCK_SIZE);
+        (&mut *self.input).take(BLOCK_SIZE as u64).read_to_end(&mut bytes)?;
+        if bytes.iter().all(|byte| *byte == 0) {
+            return Ok(None);
+        }
+
+        match bytes.try_into() {
+            Ok(bytes) => Block::verify(bytes).map(Some),
+            Err(_) if is_first => Err(HeaderError::Malformed),
+            Err(_) => Err(HeaderError::Read(io::ErrorKind::UnexpectedEof.into())),
         }
     }
+
+    /// Reads the content of a header that describes the next entry.
+    fn read_extension(&mut self, block: &Block) -> Result<Vec<u8>, HeaderError> {
+        let size = block.size()?;
+        self.charge(size)?;
+
+        let mut content = vec![0; size as usize];
+        self.input.read_exact(&mut content)?;
+        skip_padding(&mut *self.input, size)?;
+        Ok(content)
+    }
+
+    /// Reads a block of a sparse map.
+    fn read_block(&mut self) -> Result<[u8; BLOCK_SIZE], HeaderError> {
+        self.charge(BLOCK_SIZE as u64)?;
+        let mut block = [0; BLOCK_SIZE];
+        self.input.read_exact(&mut block)?;
+        Ok(block)
+    }
+
+    fn charge(&mut self, size: u64) -> Result<(), HeaderError> {
+        self.budget = self.budget.checked_sub(size).ok_or(HeaderError::TooLarge)?;
+        Ok(())
+    }
+}
+
+/// Skips the padding after `size` bytes of content. Go clients may omit that of the last entry.
+fn skip_padding(input: &mut dyn Read, size: u64) -> io::Result<()> {
+    let padding = size.wrapping_neg() % BLOCK_SIZE as u64;
+    io::copy(&mut Read::take(input, padding), &mut io::sink()).map(drop)
 }
 
 /// Converts an error from reading or decompressing an archive.
@@ -118,144 +186,37 @@ pub(super) fn check_trailer(rest: impl Read, subject: &str) -> Result<()> {
 }
 
 /// Calls `visit` for each entry until the end-of-archive marker. Unread entry data is skipped.
-pub(super) fn for_each<R: Read>(
-    reader: R,
+pub(super) fn for_each(
+    mut reader: impl Read,
     subject: &str,
-    mut visit: impl FnMut(&mut Entry<'_, LimitedReader<R>>) -> Result<()>,
+    mut visit: impl FnMut(&mut Entry<'_>) -> Result<()>,
 ) -> Result<()> {
-    let state = Rc::new(ReadState::default());
-    let malformed = |error: io::Error| state.archive_error(subject, &error);
-    let remaining = &state.remaining_bytes;
-    let limited =
-        LimitedReader { inner: reader, state: Rc::clone(&state), position: 0, is_truncated: false };
-    let mut archive = tar::Archive::new(limited);
-    let mut entries = archive.entries().map_err(malformed)?;
-
     let mut total_size = 0_u64;
+    let mut is_first = true;
+
     loop {
-        remaining.set(MAX_HEADER_BYTES);
-        let Some(entry) = entries.next() else { return Ok(()) };
-        let mut entry = entry.map_err(malformed)?;
-        remaining.set(u64::MAX);
+        let mut headers = HeaderReader { input: &mut reader, budget: MAX_HEADER_BYTES };
+        let next = headers.read_entry(is_first).map_err(|error| error.into_image_error(subject))?;
+        let Some((metadata, layout)) = next else { return Ok(()) };
+        is_first = false;
 
         // Limit the total size, because a small archive can contain huge sparse files.
-        total_size = total_size.saturating_add(entry.size());
+        total_size = total_size.saturating_add(layout.file_size());
         if total_size > MAX_UNPACKED_SIZE {
             let subject = format!("total file size of the {subject}");
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
 
-        visit(&mut entry)?;
-        // Drain the entry so that its data is not charged to the next entry's header limit.
-        io::copy(&mut entry, &mut io::sink()).map_err(malformed)?;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tar::{EntryType, Header};
-
-    use super::*;
-    use crate::tests::fixture::{RawTar, header};
-
-    /// Yields a prefix followed by infinite zeros, and counts the bytes consumed.
-    struct EndlessReader<'a>(&'a [u8], Rc<Cell<u64>>);
-
-    impl Read for EndlessReader<'_> {
-        fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-            let count =
-                if self.0.is_empty() { io::repeat(0).read(buf)? } else { self.0.read(buf)? };
-            self.1.set(self.1.get() + count as u64);
-            Ok(count)
+        let stored_size = layout.stored_size();
+        let mut entry = Entry { metadata, layout, input: &mut reader, is_truncated: false };
+        let visited = visit(&mut entry);
+        // The archive is at fault, whatever `visit` was doing with the content.
+        if entry.is_truncated {
+            return Err(read_error(subject, &io::ErrorKind::UnexpectedEof.into()));
         }
-    }
+        visited?;
 
-    #[test]
-    fn rejects_oversized_headers_before_buffering() {
-        let extension = |kind: u8| header(EntryType::new(kind), "long", "", 400 << 20);
-        let mut sparse = Header::new_gnu();
-        sparse.set_entry_type(EntryType::GNUSparse);
-        sparse.as_gnu_mut().unwrap().isextended[0] = 1;
-        sparse.set_size(1 << 30);
-        sparse.set_cksum();
-        // An unterminated sparse map: every block sets the continuation flag.
-        let mut block = [0_u8; 512];
-        block[504] = 1;
-        let map = block.repeat(4 << 10);
-        for (subject, head) in [
-            ("a long name", extension(b'L').as_bytes().to_vec()),
-            ("a long link", extension(b'K').as_bytes().to_vec()),
-            ("PAX records", extension(b'x').as_bytes().to_vec()),
-            ("a sparse map", [sparse.as_bytes().as_slice(), &map].concat()),
-        ] {
-            let consumed = Rc::new(Cell::new(0));
-            let result =
-                for_each(EndlessReader(&head, Rc::clone(&consumed)), "layer archive", |_| Ok(()));
-            let error = result.expect_err(subject).to_string();
-            assert!(error.contains("entry headers exceed 1048576"), "{error}");
-            assert!(consumed.get() <= MAX_HEADER_BYTES, "{subject}: {}", consumed.get());
-        }
-    }
-
-    #[test]
-    fn rejects_invalid_archive_without_echoing_input() {
-        let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
-        let error_for =
-            |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
-        for junk in [&b"junk"[..], &b"\x1b[2J\xff".repeat(200)] {
-            let expected = "invalid image: archive: not a valid tar archive";
-            assert_eq!(error_for(junk), expected);
-        }
-        for cut in [3000, 512 + 4999] {
-            assert_eq!(
-                error_for(&archive[..cut]),
-                "invalid image: archive: unexpected end of archive",
-                "{cut}"
-            );
-        }
-    }
-
-    #[test]
-    fn reports_reader_error_regardless_of_its_text() {
-        struct FailingReader;
-        impl Read for FailingReader {
-            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-                Err(io::Error::other("numeric field in the frame header"))
-            }
-        }
-        let error = for_each(FailingReader, "archive", |_| Ok(())).unwrap_err();
-        assert_eq!(error.to_string(), "invalid image: archive: numeric field in the frame header");
-    }
-
-    #[test]
-    fn accepts_archive_without_trailing_padding() {
-        let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
-        for end in [512 + 5000, 512 + 5001, 512 + 5120, archive.len()] {
-            let mut sizes = Vec::new();
-            let visit = |entry: &mut Entry<'_, _>| {
-                sizes.push(entry.size());
-                Ok(())
-            };
-            for_each(&archive[..end], "archive", visit).unwrap();
-            assert_eq!(sizes, [5000], "{end}");
-        }
-    }
-
-    #[test]
-    fn handles_large_read_and_skipped_entries() {
-        let long = vec![b'x'; 3 << 20];
-        let tar = RawTar::default().file("a", &long).file("b", &long).pax(&[("path", b"c")]);
-        let tar = tar.file("short", b"1").finish();
-        let mut visited = Vec::new();
-        for_each(&tar[..], "layer archive", |entry| {
-            let mut content = Vec::new();
-            if &*entry.path_bytes() != b"a" {
-                entry.read_to_end(&mut content).unwrap();
-            }
-            visited.push((entry.path_bytes().into_owned(), content.len()));
-            Ok(())
-        })
-        .unwrap();
-        assert_eq!(visited, [(b"a".to_vec(), 0), (b"b".to_vec(), 3 << 20), (b"c".to_vec(), 1)]);
+        io::copy(&mut entry, &mut io::sink()).map_err(|error| read_error(subject, &error))?;
+        skip_padding(&mut reader, stored_size).map_err(|error| read_error(subject, &error))?;
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use swarm_reference::ImageRef;
 
-use super::catalog::Records;
+use super::catalog::{ImageRecord, Records};
 use super::error::{ImageError, Result};
-use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Platform};
+use super::manifest::{Descriptor, Document, Index, MAX_SEARCHED_DOCUMENTS, OCI_INDEX, OCI_MANIFEST, Platform};
 use super::{ConfigFile, Image, ImageStore, Inner, Names};
 
 /// Maximum number of images in an index. More than there are platforms.
@@ -230,6 +230,37 @@ impl Inner {
                 Err(ImageError::Invalid(format!("{digest} is a manifest, not an index")))
             }
         }
+    }
+
+    /// Returns the stored indexes that lead from a digest by which `record` was pulled to its
+    /// manifest.
+    pub(super) fn pulled_indexes(&self, record: &ImageRecord) -> Vec<String> {
+        let roots = record.pinned_digests().filter(|pinned| *pinned != record.digest);
+        let paths = roots.flat_map(|root| self.indexes_between(root, &record.digest));
+        paths.collect()
+    }
+
+    /// Returns the stored indexes from `root` to one that lists `manifest`, or none if there is no
+    /// such path.
+    pub(super) fn indexes_between(&self, root: &str, manifest: &str) -> Vec<String> {
+        let mut paths = vec![vec![root.to_owned()]];
+        for _ in 0..MAX_SEARCHED_DOCUMENTS {
+            let Some(path) = paths.pop() else { break };
+            let Some(Ok(index)) = path.last().map(|digest| self.read_index(digest)) else {
+                continue;
+            };
+            if index.manifests.iter().any(|entry| entry.digest == manifest) {
+                return path;
+            }
+
+            let nested = index.manifests.into_iter().filter(Descriptor::may_be_index);
+            for entry in nested.take(MAX_INDEX_ENTRIES) {
+                if self.blobs.has(&entry.digest) {
+                    paths.push([path.as_slice(), &[entry.digest]].concat());
+                }
+            }
+        }
+        Vec::new()
     }
 
     /// Returns the digests of the index and all of its locally stored content.

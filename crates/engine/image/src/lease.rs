@@ -125,7 +125,7 @@ impl Inner {
             let mut head = [0; 8];
             let context = || format!("read layer {}", layer.digest);
             let count = io::Read::read(&mut blob, &mut head).context(context)?;
-            Compression::detect(&head[..count]).context(context)?
+            Compression::detect(&head[..count])
         };
         Ok(Descriptor::new(format.layer_media_type(), layer.digest.clone(), layer.size))
     }

@@ -68,7 +68,7 @@ use self::catalog::{Catalog, ImageRecord};
 use self::config::ConfigFile;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
-use self::manifest::{Document, Manifest};
+use self::manifest::{Document, Manifest, ManifestSearch};
 use self::names::Names;
 
 pub use self::admission::{Admission, AdmissionOptions, Candidate, PolicyViolation};
@@ -209,7 +209,7 @@ impl ImageStore {
     }
 
     /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing
-    /// layers. The overlay's upper directory should copy the owner and mode of the top layer.
+    /// layers.
     pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
         self.unpack_layers(&image.layers).await
     }
@@ -268,8 +268,8 @@ impl ImageStore {
     }
 
     /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or
-    /// index. For an index, the result contains only this platform's manifest until that manifest
-    /// is stored too. The caller must therefore repeat the call until no blob is missing.
+    /// index. For an index, the result contains only the next document on the way to this
+    /// platform's manifest until that is stored too. The caller must therefore repeat the call until no blob is missing.
     pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let digest = digest.to_owned();
         self.with_inner(move |inner| inner.required_blobs(&digest)).await
@@ -356,29 +356,35 @@ impl Inner {
         }
     }
 
-    /// Resolves a manifest or index digest to the descriptor of the manifest for this platform.
-    fn resolve_manifest(&self, digest: &str) -> Result<Descriptor> {
-        let bytes = self.blobs.read_json(digest)?;
-        match Document::parse(&bytes)? {
-            Document::Index(index) => index.select(digest, &Platform::host()).cloned(),
-            Document::Manifest(_) => {
-                Ok(Descriptor::new(manifest::OCI_MANIFEST, digest.to_owned(), bytes.len() as u64))
+    /// Returns the documents that lead from the index `digest` to the manifest for this platform,
+    /// which is last. The list ends early with a document that is not stored, and is empty if
+    /// `digest` is a manifest.
+    fn documents_below(&self, digest: &str) -> Result<Vec<Descriptor>> {
+        let host = Platform::host();
+        let mut search = ManifestSearch::new(digest, &host);
+        let mut documents = Vec::new();
+
+        let mut current = digest.to_owned();
+        while let Document::Index(index) = Document::parse(&self.blobs.read_json(&current)?)? {
+            let entry = search.next_entry(&index)?;
+            current.clone_from(&entry.digest);
+            documents.push(entry);
+            if !self.blobs.has(&current) {
+                break;
             }
         }
+        Ok(documents)
     }
 
     fn required_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
-        let resolved = self.resolve_manifest(digest)?;
-        let mut needed = Vec::new();
-        if resolved.digest != digest {
-            needed.push((resolved.digest.clone(), resolved.size));
-        }
+        let mut needed = self.documents_below(digest)?;
+        let last = needed.last().map_or(digest, |entry| &entry.digest);
 
-        if self.blobs.has(&resolved.digest) {
-            let manifest = self.read_manifest(&resolved.digest)?;
-            needed.extend(manifest.blobs().map(|blob| (blob.digest.clone(), blob.size)));
+        if self.blobs.has(last) {
+            let manifest = self.read_manifest(last)?;
+            needed.extend(manifest.blobs().cloned());
         }
-        Ok(needed)
+        Ok(needed.into_iter().map(|blob| (blob.digest, blob.size)).collect())
     }
 
     /// Returns the image with this manifest or index. Fails if it is incomplete or does not match
@@ -393,18 +399,19 @@ impl Inner {
             });
         }
 
-        let resolved = self.resolve_manifest(digest)?;
+        let documents = self.documents_below(digest)?;
+        let manifest = documents.last().map_or(digest, |entry| &entry.digest);
         if let Some(pinned) = reference.digest.as_deref()
             && pinned != digest
         {
             blobs::verify_digest(
                 &format!("the manifest of {}", reference.familiar()),
                 pinned,
-                &resolved.digest,
+                manifest,
             )?;
         }
 
-        self.verify_complete(&resolved.digest, names)
+        self.verify_complete(manifest, names)
     }
 
     fn load_image(&self, record: &ImageRecord) -> Result<Image> {

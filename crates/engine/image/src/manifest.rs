@@ -4,16 +4,20 @@
 //! The `oci-spec` crate's types are not used because they reject documents that Docker accepts,
 //! such as descriptors without a media type.
 
+mod search;
 mod variant;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::search::{MAX_SEARCHED_DOCUMENTS, ManifestSearch};
 use super::config::{ConfigFile, History, ImageConfig, host_architecture, or_default};
 use super::digest;
 use super::error::{ImageError, Result};
-use super::json::parse_json;
+use super::json::parse_like_go;
 use crate::excerpt;
 
 /// Media type of an OCI manifest.
@@ -52,6 +56,9 @@ const ARCHITECTURES: [&[&str]; 9] = [
     &["loong64"],
     &["mips64le"],
 ];
+
+/// Annotation with which BuildKit marks the attestations in an index.
+const REFERENCE_TYPE_ANNOTATION: &str = "vnd.docker.reference.type";
 
 /// Maximum number of available platforms listed in a platform mismatch error.
 const MAX_REPORTED_PLATFORMS: usize = 20;
@@ -93,10 +100,21 @@ impl Descriptor {
         Self::new(media_type, digest::from_bytes(content), content.len() as u64)
     }
 
-    /// Returns whether this index entry is an image. Signatures and other artifacts use the
-    /// platform `unknown`.
+    /// Returns whether this index entry is an image. Attestations and other artifacts use the
+    /// platform `unknown`, or declare their type.
     pub(super) fn is_image(&self) -> bool {
-        self.platform.as_ref().is_none_or(|platform| platform.os != "unknown")
+        if let Some(platform) = &self.platform {
+            return platform.os != "unknown";
+        }
+
+        let artifact_type = self.artifact_type.as_deref().unwrap_or_default();
+        CONFIG_MEDIA_TYPES.contains(&artifact_type)
+            && !self.annotations.contains_key(REFERENCE_TYPE_ANNOTATION)
+    }
+
+    /// Returns whether this index entry can be another index. The media type is optional.
+    pub(super) fn may_be_index(&self) -> bool {
+        ![OCI_MANIFEST, DOCKER_MANIFEST].contains(&self.media_type.as_str())
     }
 }
 
@@ -108,7 +126,7 @@ pub(super) struct Manifest {
     #[serde(default)]
     pub media_type: Option<String>,
     pub config: Descriptor,
-    #[serde(deserialize_with = "or_default")]
+    #[serde(default, deserialize_with = "or_default")]
     pub layers: Vec<Descriptor>,
 }
 
@@ -148,43 +166,45 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Selects the entry with the newest variant that `target` can run. A sole entry without a
-    /// platform also matches.
+    /// Selects the first of the [candidates](Self::candidates).
     pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
-        if self.manifests.is_empty() {
-            return Err(ImageError::Invalid(format!("manifest list {name} is empty")));
-        }
+        let candidates = self.candidates(target);
+        let Some(entry) = candidates.into_iter().next() else {
+            return Err(self.mismatch_error(name, target));
+        };
 
-        let entry = self.best_entry(target).ok_or_else(|| ImageError::NoMatchingPlatform {
-            reference: name.to_owned(),
-            requested: target.to_string(),
-            available: self.describe_platforms(),
-        })?;
         digest::hex_part(&entry.digest)?;
         Ok(entry)
     }
 
-    fn best_entry(&self, target: &Platform) -> Option<&Descriptor> {
-        if let [sole] = self.manifests.as_slice()
-            && sole.platform.is_none()
-        {
-            return Some(sole);
+    /// Returns the entries that `target` can run, newest variant first. As in Docker, images
+    /// without a platform match any target, and come last.
+    fn candidates(&self, target: &Platform) -> Vec<&Descriptor> {
+        let mut entries: Vec<&Descriptor> = self.manifests.iter().collect();
+        entries.retain(|entry| match &entry.platform {
+            Some(platform) => platform.is_compatible_with(target),
+            None => entry.is_image(),
+        });
+
+        // The sort is stable, so the first of equal entries wins.
+        entries.sort_by_key(|entry| {
+            let platform = entry.platform.as_ref();
+            Reverse(platform.map(|platform| (platform == target, platform.level_within(target))))
+        });
+        entries
+    }
+
+    /// Returns the error for an index without a candidate.
+    fn mismatch_error(&self, name: &str, target: &Platform) -> ImageError {
+        if self.manifests.is_empty() {
+            return ImageError::Invalid(format!("manifest list {name} is empty"));
         }
 
-        let exact = self.manifests.iter().find(|entry| entry.platform.as_ref() == Some(target));
-        if exact.is_some() {
-            return exact;
+        ImageError::NoMatchingPlatform {
+            reference: name.to_owned(),
+            requested: target.to_string(),
+            available: self.describe_platforms(),
         }
-
-        // `max_by_key` returns the last of equal entries, and the first one must win.
-        let (entry, _) = self
-            .manifests
-            .iter()
-            .rev()
-            .filter_map(|entry| Some((entry, entry.platform.as_ref()?)))
-            .filter(|(_, platform)| platform.is_compatible_with(target))
-            .max_by_key(|(_, platform)| platform.level_within(target))?;
-        Some(entry)
     }
 
     /// Lists the platforms of the first entries for an error message.
@@ -210,8 +230,14 @@ impl Document {
     /// Parses either document type, detecting it from its fields because the media type is
     /// optional.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let value: serde_json::Value = parse_json(bytes, "manifest")?;
-        let schema = value.get("schemaVersion").and_then(serde_json::Value::as_u64);
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Kind {
+            schema_version: Option<u64>,
+            manifests: Option<IgnoredAny>,
+        }
+
+        let Kind { schema_version: schema, manifests } = parse_like_go(bytes, "manifest")?;
         if schema != Some(2) {
             return Err(ImageError::Unsupported(match schema {
                 Some(n) => format!("manifest schema version {n}, expected 2"),
@@ -219,11 +245,11 @@ impl Document {
             }));
         }
 
-        if value.get("manifests").is_some() {
-            return Ok(Self::Index(parse_json(bytes, "image index")?));
+        if manifests.is_some() {
+            return Ok(Self::Index(parse_like_go(bytes, "image index")?));
         }
 
-        let manifest: Manifest = parse_json(bytes, "manifest")?;
+        let manifest: Manifest = parse_like_go(bytes, "manifest")?;
         for blob in manifest.blobs() {
             digest::hex_part(&blob.digest)?;
         }
@@ -239,7 +265,9 @@ impl Document {
 /// Target operating system and CPU architecture of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Platform {
+    #[serde(default)]
     pub os: String,
+    #[serde(default)]
     pub architecture: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,

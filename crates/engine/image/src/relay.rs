@@ -42,7 +42,8 @@ impl ImageStore {
 
         // `None` represents the top-level document. Index entries are queued after it is fetched.
         let mut pending: Vec<Option<String>> = vec![None];
-        while let Some(next) = pending.pop() {
+        for _ in 0..=MAX_INDEX_ENTRIES {
+            let Some(next) = pending.pop() else { break };
             let (bytes, actual_digest) = registry.fetch_manifest(next.as_deref()).await?;
             if actual_digest == digest {
                 return Ok(stream::iter([Ok(bytes)]).boxed());
@@ -55,12 +56,10 @@ impl ImageStore {
                         return stream_blob(&registry, &blob).await;
                     }
                 }
-                Document::Index(index) if next.is_none() => {
+                Document::Index(index) => {
                     let entries = index.manifests.into_iter().take(MAX_INDEX_ENTRIES);
                     pending.extend(entries.map(|entry| Some(entry.digest)));
                 }
-                // Nested indexes are not followed, which bounds the number of requests.
-                Document::Index(_) => {}
             }
         }
 

@@ -111,7 +111,9 @@ impl Inner {
             }
         }
 
+        let indexes = self.pulled_indexes(record);
         let digests = manifest.blobs().map(|blob| blob.digest.as_str());
+        let digests = digests.chain(indexes.iter().map(String::as_str));
         let digests = digests.chain([record.digest.as_str()]).chain(record.pinned_digests());
         for digest in digests.filter(|digest| !live_blobs.contains(*digest)) {
             self.blobs.remove(digest)?;
@@ -130,6 +132,7 @@ impl Inner {
         for record in &records.images {
             blobs.extend([record.digest.clone(), record.id.clone()]);
             blobs.extend(record.pinned_digests().map(str::to_owned));
+            blobs.extend(self.pulled_indexes(record));
             match (self.read_manifest(&record.digest), self.load_image(record)) {
                 (Ok(manifest), Ok(image)) => {
                     blobs.extend(manifest.layers.into_iter().map(|layer| layer.digest));

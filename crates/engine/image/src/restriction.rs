@@ -76,11 +76,17 @@ impl ImageStore {
                 result => result?,
             };
 
-            let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
-            if (is_pinned && record.has_digest(&digest))
-                || inner.image_blobs(record).contains(&digest)
-            {
+            if inner.image_blobs(record).contains(&digest) {
                 return Ok(true);
+            }
+
+            if let Some((_, pinned)) = name.split_once('@')
+                && record.has_digest(pinned)
+            {
+                let indexes = inner.indexes_between(pinned, &record.digest);
+                if pinned == digest || indexes.contains(&digest) {
+                    return Ok(true);
+                }
             }
 
             // Only trust an index that an admin assembled, because an index from a registry can

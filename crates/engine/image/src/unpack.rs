@@ -16,12 +16,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use nix::sys::time::TimeSpec;
-use tar::{Entry, EntryType};
+use tar::EntryType;
 
 use self::path::EntryPath;
 use self::root::{LayerRoot, Meta, SpecialFile};
 use super::disk_pressure::SpaceCheck;
-use super::entries;
+use super::entries::{self, Entry, Metadata};
 use super::error::{ImageError, IoContext, Result};
 
 /// Maximum number of entries per layer. The largest real layers have a few hundred thousand.
@@ -29,14 +29,13 @@ pub(super) const MAX_ENTRIES: u64 = 2_000_000;
 /// Maximum total length in bytes of a layer's directory paths, which are held in memory during
 /// extraction. Real layers use a few megabytes.
 const MAX_DIR_PATH_BYTES: usize = 64 << 20;
-/// Maximum size representable in a ustar header. Larger sizes appear only in the PAX header.
-const USTAR_MAX_SIZE: u64 = 0o77_777_777_777;
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const OPAQUE_MARKER: &[u8] = b".wh..wh..opq";
 const AUFS_META_PREFIX: &[u8] = b".wh..wh.";
-const PAX_XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
-const PAX_SPARSE_PREFIX: &[u8] = b"GNU.sparse.";
+/// Extended attributes that a layer may set, in addition to those of the `user` namespace.
+const ALLOWED_XATTRS: [&[u8]; 3] =
+    [b"security.capability", b"system.posix_acl_access", b"system.posix_acl_default"];
 
 /// Extracts an uncompressed tar stream into the empty directory `dest`, up to the end-of-archive
 /// marker. Returns the total file size in bytes, and fails if it exceeds `quota`.
@@ -82,10 +81,7 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
             return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
         }
 
-        if entry.header().entry_type() == EntryType::XGlobalHeader {
-            return Ok(());
-        }
-        let path = EntryPath::parse(&entry.path_bytes())?;
+        let path = EntryPath::parse(&entry.metadata.path)?;
 
         // Include the holes in sparse files, because they are written as zeros.
         total_size = total_size.saturating_add(entry.size());
@@ -95,14 +91,15 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         }
         space_check.before_write(entry.size())?;
 
-        let mut meta = read_metadata(entry, &path)?;
+        let mut meta = allowed_metadata(&entry.metadata, &path)?;
         if kind == (ArchiveKind::Files { preserve_owners: false }) {
             meta.uid = 0;
             meta.gid = 0;
         }
 
-        let is_whiteout = kind == ArchiveKind::Layer && apply_whiteout(&mut root, &path)?;
-        if !is_whiteout && create_entry(&mut root, entry, &path, &meta)? {
+        let is_applied =
+            kind == ArchiveKind::Layer && apply_marker(&mut root, &path, &entry.metadata)?;
+        if !is_applied && create_entry(&mut root, entry, &path, &meta)? {
             dir_times.record(path, meta.mtime)?;
         }
         Ok(())
@@ -134,9 +131,20 @@ impl DirTimes {
     }
 }
 
-/// Applies a whiteout or opaque marker. Returns `false` for ordinary entries.
-fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
-    let name = path.name().map(OsStr::as_bytes).unwrap_or_default();
+/// Applies an entry that has a special meaning in a layer. Returns `false` for ordinary entries.
+fn apply_marker(root: &mut LayerRoot, path: &EntryPath, metadata: &Metadata) -> Result<bool> {
+    // As in Docker, the root directory does not take the mode of the directory that was archived.
+    let Some(name) = path.name().map(OsStr::as_bytes) else {
+        return Ok(metadata.kind == EntryType::Directory);
+    };
+
+    // An archive of an overlay's upper directory has the whiteouts of overlayfs.
+    let is_overlay_whiteout = metadata.kind == EntryType::Char && metadata.device == (0, 0);
+    if is_overlay_whiteout && !name.starts_with(WHITEOUT_PREFIX) {
+        root.create_whiteout(path)?;
+        return Ok(true);
+    }
+
     if name == OPAQUE_MARKER {
         root.mark_opaque(&path.parent_path()?)?;
     } else if let Some(hidden) = name.strip_prefix(WHITEOUT_PREFIX)
@@ -148,13 +156,13 @@ fn apply_whiteout(root: &mut LayerRoot, path: &EntryPath) -> Result<bool> {
 }
 
 /// Creates an entry. Returns `true` for directories, which need their mtime set later.
-fn create_entry<R: Read>(
+fn create_entry(
     root: &mut LayerRoot,
-    entry: &mut Entry<'_, R>,
+    entry: &mut Entry<'_>,
     path: &EntryPath,
     meta: &Meta,
 ) -> Result<bool> {
-    let special_file = match entry.header().entry_type() {
+    let special_file = match entry.metadata.kind {
         EntryType::Directory => {
             root.create_dir(path, meta)?;
             return Ok(true);
@@ -164,7 +172,7 @@ fn create_entry<R: Read>(
             return Ok(false);
         }
         EntryType::Link => {
-            root.create_hard_link(path, &EntryPath::parse(&link_target(entry, path)?)?)?;
+            root.create_hard_link(path, &EntryPath::parse(&link_target(entry, path)?)?, meta)?;
             return Ok(false);
         }
         EntryType::Symlink => SpecialFile::Symlink(link_target(entry, path)?),
@@ -183,109 +191,55 @@ fn create_entry<R: Read>(
     Ok(false)
 }
 
-fn link_target<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<Vec<u8>> {
-    match entry.link_name_bytes() {
-        Some(target) if !target.is_empty() && !target.contains(&0) => Ok(target.into_owned()),
-        _ => Err(path.unsafe_entry_error("link target is missing or invalid")),
+fn link_target(entry: &Entry<'_>, path: &EntryPath) -> Result<Vec<u8>> {
+    let target = &entry.metadata.link_target;
+    if target.is_empty() || target.contains(&0) {
+        return Err(path.unsafe_entry_error("link target is missing or invalid"));
     }
+    Ok(target.clone())
 }
 
-fn device_numbers<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)> {
-    let header = entry.header();
-    let (Ok(Some(major)), Ok(Some(minor))) = (header.device_major(), header.device_minor()) else {
+fn device_numbers(entry: &Entry<'_>, path: &EntryPath) -> Result<(u32, u32)> {
+    let (major, minor) = entry.metadata.device;
+    let (Ok(major), Ok(minor)) = (u32::try_from(major), u32::try_from(minor)) else {
         return Err(path.unsafe_entry_error("invalid device number"));
     };
 
     // Overlayfs uses this device number for whiteouts.
-    if major == 0 && minor == 0 {
+    if entry.metadata.kind == EntryType::Char && major == 0 && minor == 0 {
         return Err(path.unsafe_entry_error("device 0:0 is reserved for whiteouts"));
     }
     Ok((major, minor))
 }
 
-/// Reads the owner, mode, mtime and extended attributes. PAX values override the ustar header.
-fn read_metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta> {
-    let malformed = |e: std::io::Error| ImageError::Invalid(format!("layer entry \"{path}\": {e}"));
-    let header = entry.header();
+/// Returns the part of an entry's metadata that is applied to its file.
+fn allowed_metadata(metadata: &Metadata, path: &EntryPath) -> Result<Meta> {
+    let xattrs = metadata.xattrs.iter().filter(|(name, _)| is_allowed_xattr(name));
 
-    let mut meta = Meta {
-        mode: header.mode().map_err(malformed)? & 0o7777,
-        uid: owner_id(header.uid().map_err(malformed)?, path)?,
-        gid: owner_id(header.gid().map_err(malformed)?, path)?,
-        mtime: TimeSpec::new(header.mtime().map_err(malformed)?.cast_signed(), 0),
-        xattrs: Vec::new(),
-    };
-    let header_size = header.entry_size().map_err(malformed)?;
+    // Docker resets a time that is not a positive 64-bit number of nanoseconds.
+    let is_in_range = (0..=i64::MAX / 1_000_000_000).contains(&metadata.mtime.tv_sec());
+    let mtime = if is_in_range { metadata.mtime } else { TimeSpec::new(0, 0) };
 
-    let Some(extensions) = entry.pax_extensions().map_err(malformed)? else {
-        return Ok(meta);
-    };
-
-    for extension in extensions {
-        let extension = extension.map_err(malformed)?;
-        let key = extension.key_bytes();
-        let value = extension.value_bytes();
-
-        if let Some(name) = key.strip_prefix(PAX_XATTR_PREFIX) {
-            if is_allowed_xattr(name) {
-                meta.xattrs.push((name.to_vec(), value.to_vec()));
-            }
-        } else if key.starts_with(PAX_SPARSE_PREFIX) {
-            return Err(ImageError::Unsupported(format!(
-                "layer entry \"{path}\" is a sparse file in PAX format"
-            )));
-        } else if key == b"mtime" {
-            meta.mtime = parse_pax_time(value)
-                .ok_or_else(|| path.unsafe_entry_error("invalid modification time"))?;
-        } else if key == b"size" {
-            check_pax_size(value, header_size, path)?;
-        }
-    }
-    Ok(meta)
+    Ok(Meta {
+        mode: metadata.mode,
+        uid: owner_id(metadata.uid, path)?,
+        gid: owner_id(metadata.gid, path)?,
+        mtime,
+        xattrs: xattrs.cloned().collect(),
+    })
 }
 
-fn owner_id(id: u64, path: &EntryPath) -> Result<u32> {
-    u32::try_from(id).map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
-}
-
-/// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract
-/// different entries.
-fn check_pax_size(pax_size: &[u8], header_size: u64, path: &EntryPath) -> Result<()> {
-    let size = std::str::from_utf8(pax_size).ok().and_then(|text| text.parse::<u64>().ok());
-    match size {
-        Some(size) if size == header_size || size > USTAR_MAX_SIZE => Ok(()),
-        Some(size) => Err(path.unsafe_entry_error(&format!(
-            "PAX size {size} does not match header size {header_size}"
-        ))),
-        None => Err(path.unsafe_entry_error("invalid size")),
-    }
+/// Converts an owner ID like `chown`, for which negative IDs such as -2 for `nobody` wrap around.
+fn owner_id(id: i64, path: &EntryPath) -> Result<u32> {
+    let id = u32::try_from(id).or_else(|_| i32::try_from(id).map(i32::cast_unsigned));
+    id.map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
 }
 
 /// Returns whether a layer may set this extended attribute. Other `trusted.*` and `security.*`
 /// attributes control overlayfs and the host's security labels.
 fn is_allowed_xattr(name: &[u8]) -> bool {
     let is_user_xattr = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
-    (is_user_xattr || name == b"security.capability") && !name.contains(&0)
-}
-
-/// Parses `seconds[.fraction]`, which may be negative.
-fn parse_pax_time(value: &[u8]) -> Option<TimeSpec> {
-    let text = std::str::from_utf8(value).ok()?;
-    let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let seconds: i64 = integer.parse().ok()?;
-
-    // Pad or truncate the fraction to nanoseconds. `parse` would accept a sign.
-    if fraction.starts_with(['-', '+']) {
-        return None;
-    }
-    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    let nanos: i64 = digits.parse().ok()?;
-
-    // The nanoseconds of a `timespec` are never negative: -1.25 is -2 plus 0.75.
-    if text.starts_with('-') && nanos > 0 {
-        return Some(TimeSpec::new(seconds.checked_sub(1)?, 1_000_000_000 - nanos));
-    }
-    Some(TimeSpec::new(seconds, nanos))
+    (is_user_xattr || ALLOWED_XATTRS.contains(&name)) && !name.contains(&0)
 }
 
 /// Adds the operation and entry path to a system call error.

@@ -83,6 +83,10 @@ impl<W: Write> LayerWriter<W> {
         let meta = file.metadata()?;
         let mut header = self.header(&meta);
 
+        // A hard link needs the attributes too, because its owner is set again when it is unpacked,
+        // which clears file capabilities.
+        self.add_xattrs(read_xattrs(file)?, name)?;
+
         if meta.nlink() > 1 {
             let identity = (meta.dev(), meta.ino());
             let first_path = self.hard_link_targets.entry(identity).or_insert_with(|| name.into());
@@ -93,7 +97,6 @@ impl<W: Write> LayerWriter<W> {
             }
         }
 
-        self.add_xattrs(read_xattrs(file)?, name)?;
         header.set_size(meta.len());
         // Truncate or pad to the size in the header in case the file is being modified.
         let content = file.take(meta.len()).chain(io::repeat(0)).take(meta.len());

@@ -29,8 +29,8 @@ use crate::images::restriction::to_message;
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of rounds. Each round fetches the blobs referenced by the previous one: index,
-/// manifest, layers.
-const MAX_ROUNDS: usize = 4;
+/// nested indexes, manifest, layers.
+const MAX_ROUNDS: usize = 8;
 
 /// Transfer error. Only logged, because the next source is tried.
 #[derive(Debug, thiserror::Error)]
@@ -152,18 +152,12 @@ impl Transfer<'_> {
 
 /// Truncates a blob to its declared size or `MAX_JSON_SIZE`, whichever is larger. The digest is
 /// verified only at the end, so a worker that sends endless data could otherwise block a fetch for
-/// hours and fill the disk.
+/// hours and fill the disk. A large blob without a declared size must come from its registry.
 fn limit_size(
     chunks: impl Stream<Item = io::Result<Bytes>> + Unpin,
     size: Option<u64>,
 ) -> impl AsyncRead + Unpin {
-    let limit = match size {
-        // A size of 0 means that the manifest does not declare one.
-        Some(0) => u64::MAX,
-        Some(size) => size.max(MAX_JSON_SIZE),
-        None => MAX_JSON_SIZE,
-    };
-    StreamReader::new(chunks).take(limit)
+    StreamReader::new(chunks).take(size.unwrap_or(0).max(MAX_JSON_SIZE))
 }
 
 #[cfg(test)]
@@ -173,9 +167,11 @@ mod tests {
     #[tokio::test]
     async fn truncates_oversized_blob_to_declared_size() {
         static CHUNK: [u8; 1 << 16] = [0; 1 << 16];
-        for (size, expected) in
-            [(None, MAX_JSON_SIZE), (Some(MAX_JSON_SIZE + 1), MAX_JSON_SIZE + 1)]
-        {
+        for (size, expected) in [
+            (None, MAX_JSON_SIZE),
+            (Some(0), MAX_JSON_SIZE),
+            (Some(MAX_JSON_SIZE + 1), MAX_JSON_SIZE + 1),
+        ] {
             let chunks = (0..1024).map(|_| Ok(Bytes::from_static(&CHUNK)));
             let mut blob = limit_size(futures::stream::iter(chunks), size);
             let received = tokio::io::copy(&mut blob, &mut tokio::io::sink()).await.unwrap();

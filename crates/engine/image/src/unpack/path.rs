@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{ImageError, Result};
@@ -21,8 +21,8 @@ pub(super) struct EntryPath {
 }
 
 impl EntryPath {
-    /// Parses an entry path, rejecting `..`. A leading `/` refers to the layer root, as in other
-    /// container engines.
+    /// Parses an entry path. As in Docker, a leading `/` refers to the layer root, and `..` removes
+    /// the previous component. Fails if there is none.
     pub(super) fn parse(raw: &[u8]) -> Result<Self> {
         let reject = |reason: &str| ImageError::UnsafeEntry {
             path: excerpt(raw),
@@ -36,24 +36,22 @@ impl EntryPath {
             return Err(reject("path contains a NUL byte"));
         }
 
-        let mut parent = PathBuf::new();
-        let mut name: Option<OsString> = None;
-        for component in
-            raw.split(|byte| *byte == b'/').filter(|part| !part.is_empty() && *part != b".")
-        {
-            if component == b".." {
-                return Err(reject("\"..\" could escape the layer"));
-            }
-            if component.len() > MAX_NAME_LEN {
-                return Err(reject("path component exceeds 255 bytes"));
-            }
-
-            // Only the last component is the name, so the previous one joins the parent.
-            if let Some(previous) = name.replace(OsString::from_vec(component.to_vec())) {
-                parent.push(previous);
+        let mut components = Vec::new();
+        for component in raw.split(|byte| *byte == b'/') {
+            match component {
+                b"" | b"." => {}
+                b".." => {
+                    components.pop().ok_or_else(|| reject("\"..\" could escape the layer"))?;
+                }
+                _ if component.len() > MAX_NAME_LEN => {
+                    return Err(reject("path component exceeds 255 bytes"));
+                }
+                _ => components.push(OsStr::from_bytes(component)),
             }
         }
 
+        let name = components.pop().map(OsStr::to_owned);
+        let parent = components.into_iter().collect();
         Ok(Self { parent, name })
     }
 

@@ -1,12 +1,13 @@
 //! Creates layer files confined to a root directory.
 //!
-//! Parent directories are opened with `openat2(RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)`, so symlinks
-//! in the archive cannot be used to escape the root. The final path component is never followed.
+//! Parent directories are opened with `openat2(RESOLVE_IN_ROOT)`, which resolves the archive's
+//! symlinks as Docker's `chroot` does: none can lead out of the root. The final path component is
+//! never followed.
 
 use std::ffi::{CString, OsStr};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -26,6 +27,9 @@ use crate::error::{IoContext, Result};
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 /// Copy buffer size in bytes.
 const CHUNK_SIZE: usize = 128 * 1024;
+/// Maximum number of attempts to resolve a path. The kernel aborts one that passes through `..`
+/// while anything on the host is renamed or mounted.
+const MAX_RESOLVE_ATTEMPTS: usize = 256;
 
 /// Owner, mode, mtime and extended attributes of an entry.
 #[derive(Debug)]
@@ -128,8 +132,14 @@ impl LayerRoot {
         Ok(())
     }
 
-    /// Creates a hard link to an earlier entry in the same layer, without following symlinks.
-    pub(super) fn create_hard_link(&mut self, path: &EntryPath, target: &EntryPath) -> Result<()> {
+    /// Creates a hard link to an earlier entry in the same layer. As in Docker, `meta` replaces
+    /// the metadata of the file.
+    pub(super) fn create_hard_link(
+        &mut self,
+        path: &EntryPath,
+        target: &EntryPath,
+        meta: &Meta,
+    ) -> Result<()> {
         let Some(target_name) = target.name() else {
             return Err(path.unsafe_entry_error("hard link targets the layer root"));
         };
@@ -150,7 +160,19 @@ impl LayerRoot {
 
         let (parent, name) = self.remove_existing(path)?;
         let link = linkat(&target_parent, target_name, parent, name, AtFlags::empty());
-        with_entry_context(path, "link", link)
+        with_entry_context(path, "link", link)?;
+
+        // The removal may have changed what the target's name refers to, so inspect the link.
+        let linked = stat(parent, name, path)?.ok_or_else(missing)?;
+        if file_type(&linked) != SFlag::S_IFREG {
+            let is_symlink = file_type(&linked) == SFlag::S_IFLNK;
+            return apply_special_metadata(parent, name, path, meta, is_symlink);
+        }
+
+        let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let file = with_entry_context(path, "open", openat(parent, name, flags, Mode::empty()))?;
+        apply_metadata(&file, path, meta)?;
+        with_entry_context(path, "set the mtime of", futimens(&file, &meta.mtime, &meta.mtime))
     }
 
     /// Creates a symlink, FIFO or device node.
@@ -176,19 +198,8 @@ impl LayerRoot {
         };
         with_entry_context(path, "create", result)?;
 
-        let uid = Some(Uid::from_raw(meta.uid));
-        let gid = Some(Gid::from_raw(meta.gid));
-        let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
-        with_entry_context(path, "set the owner of", chown_result)?;
-        if !matches!(special_file, SpecialFile::Symlink(_)) {
-            // No other process writes to this directory, so the name still refers to the new node.
-            let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
-            with_entry_context(path, "set the mode of", chmod_result)?;
-        }
-
-        let nofollow = UtimensatFlags::NoFollowSymlink;
-        let utimes_result = utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow);
-        with_entry_context(path, "set the mtime of", utimes_result)
+        let is_symlink = matches!(special_file, SpecialFile::Symlink(_));
+        apply_special_metadata(parent, name, path, meta, is_symlink)
     }
 
     /// Hides `path` in lower layers without affecting entries in this layer.
@@ -237,17 +248,20 @@ impl LayerRoot {
             return Err(path.unsafe_entry_error("layer root must be a directory"));
         };
 
-        let removed = match stat(parent, name, path)?.as_ref().map(file_type) {
-            None => Ok(()),
-            Some(SFlag::S_IFDIR) => unlinkat(parent, name, UnlinkatFlags::RemoveDir),
-            Some(_) => unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
-        };
-        match removed {
-            Err(Errno::ENOTEMPTY) => {
-                Err(path.unsafe_entry_error("entry would replace a non-empty directory"))
+        match stat(parent, name, path)?.as_ref().map(file_type) {
+            None => {}
+            Some(SFlag::S_IFDIR) => {
+                // The descriptor stands for the parent, and `remove_tree` follows no symlinks.
+                let dir = Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name);
+                swarm_disk::remove_tree(&dir)
+                    .context(|| format!("replace layer entry \"{path}\""))?;
             }
-            other => with_entry_context(path, "replace", other).map(|()| (parent, name)),
+            Some(_) => {
+                let unlinked = unlinkat(parent, name, UnlinkatFlags::NoRemoveDir);
+                with_entry_context(path, "replace", unlinked)?;
+            }
         }
+        Ok((parent, name))
     }
 
     /// Opens the parent directory and returns it with the file name. Returns `None` for the root.
@@ -297,7 +311,10 @@ impl LayerRoot {
         for name in missing.into_iter().rev() {
             mkdirat(&parent, name, Mode::S_IRWXU)?;
             self.implicit_dirs += 1;
-            // Set the mode separately so that the umask does not apply.
+            // Set the group and mode separately, so that neither a setgid parent nor the umask
+            // applies.
+            let root_group = Some(Gid::from_raw(0));
+            fchownat(&parent, name, None, root_group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
             let mode = Mode::from_bits_truncate(0o755);
             fchmodat(&parent, name, mode, FchmodatFlags::FollowSymlink)?;
             parent = open_beneath(&parent, Path::new(name))?;
@@ -306,21 +323,28 @@ impl LayerRoot {
     }
 }
 
-/// Opens a directory under `parent`. Fails with `ELOOP` if the path contains a symlink.
-fn open_beneath(parent: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
+/// Opens a directory under `root`, which is also the root for the targets of symlinks.
+fn open_beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let resolve = ResolveFlag::RESOLVE_BENEATH
-        | ResolveFlag::RESOLVE_NO_SYMLINKS
+    let resolve = ResolveFlag::RESOLVE_IN_ROOT
         | ResolveFlag::RESOLVE_NO_MAGICLINKS
         | ResolveFlag::RESOLVE_NO_XDEV;
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    openat2(parent, path, OpenHow::new().flags(flags).resolve(resolve))
+
+    for _ in 0..MAX_RESOLVE_ATTEMPTS {
+        match openat2(root, path, OpenHow::new().flags(flags).resolve(resolve)) {
+            Err(Errno::EAGAIN) => {}
+            result => return result,
+        }
+    }
+    Err(Errno::EAGAIN)
 }
 
-/// Maps path resolution errors (symlink, non-directory or mount point) to an unsafe entry error.
+/// Maps path resolution errors (a symlink loop, a dangling symlink, a non-directory or a mount
+/// point) to an unsafe entry error.
 fn check_resolved(path: &EntryPath, opened: nix::Result<OwnedFd>) -> Result<OwnedFd> {
     match opened {
-        Err(Errno::ELOOP | Errno::ENOTDIR | Errno::EXDEV) => {
+        Err(Errno::ELOOP | Errno::EEXIST | Errno::ENOTDIR | Errno::EXDEV) => {
             Err(path.unsafe_entry_error("path does not resolve through directories of this layer"))
         }
         other => with_entry_context(path, "resolve", other),
@@ -349,18 +373,42 @@ fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Ow
 }
 
 /// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears
-/// setuid bits and capabilities.
+/// setuid bits and capabilities, and the mode last because an ACL changes it.
 fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
     let fd = fd.as_fd();
     let uid = Some(Uid::from_raw(meta.uid));
     let gid = Some(Gid::from_raw(meta.gid));
     with_entry_context(path, "set the owner of", fchown(fd, uid, gid))?;
-    with_entry_context(path, "set the mode of", fchmod(fd, Mode::from_bits_truncate(meta.mode)))?;
 
     for (name, value) in &meta.xattrs {
         set_xattr(&fd, name, value, path)?;
     }
-    Ok(())
+    with_entry_context(path, "set the mode of", fchmod(fd, Mode::from_bits_truncate(meta.mode)))
+}
+
+/// Applies the owner, mode and mtime to a symlink, FIFO or device node, which cannot be opened.
+fn apply_special_metadata(
+    parent: BorrowedFd<'_>,
+    name: &OsStr,
+    path: &EntryPath,
+    meta: &Meta,
+    is_symlink: bool,
+) -> Result<()> {
+    let uid = Some(Uid::from_raw(meta.uid));
+    let gid = Some(Gid::from_raw(meta.gid));
+    let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
+    with_entry_context(path, "set the owner of", chown_result)?;
+
+    if !is_symlink {
+        // No other process writes to this directory, so the name still refers to the new node.
+        let mode = Mode::from_bits_truncate(meta.mode);
+        let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
+        with_entry_context(path, "set the mode of", chmod_result)?;
+    }
+
+    let nofollow = UtimensatFlags::NoFollowSymlink;
+    let utimes_result = utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow);
+    with_entry_context(path, "set the mtime of", utimes_result)
 }
 
 fn set_xattr(fd: &impl AsFd, name: &[u8], value: &[u8], path: &EntryPath) -> Result<()> {

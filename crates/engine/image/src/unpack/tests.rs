@@ -56,10 +56,7 @@ fn rejects_malicious_entries_without_escaping() {
         ("symlinked parent", tar().symlink("link", outside).file("link/new", b"x")),
         ("symlinked parent of a directory", tar().symlink("link", outside).dir("link/new")),
         ("symlinked parent, absolute", tar().symlink("link", "/tmp").file("link/new", b"x")),
-        (
-            "chain of symlinks",
-            tar().symlink("a", ".").symlink("b", "a/..").file("b/outside/x", b""),
-        ),
+        ("symlink loop", tar().symlink("a", "b").symlink("b", "a").file("a/x", b"")),
         ("link through a parent", tar().symlink("l", outside).hard_link("x", "l/secret")),
         ("hard link outside", tar().hard_link("x", "../outside/secret")),
         ("absolute hard link", tar().hard_link("x", "/etc/passwd")),
@@ -69,15 +66,60 @@ fn rejects_malicious_entries_without_escaping() {
         ("empty whiteout target", tar().file("a/.wh.", b"")),
         ("link in a symlink", tar().symlink("l", outside).file("f", b"").hard_link("l/f", "f")),
         ("file as a parent", tar().file("f", b"").file("f/x", b"")),
-        ("a whiteout device", tar().entry(EntryType::Char, "dev", "", b"")),
         ("root is a file", tar().file("/", b"")),
-        ("replace non-empty directory", tar().file("d/f", b"").symlink("d", outside)),
     ] {
         let fixture = Fixture::new();
         let error = fixture.unpack(malicious).expect_err(case);
         assert!(matches!(error, ImageError::UnsafeEntry { .. }), "{case}: {error}");
         assert!(fixture.outside_is_untouched(), "{case}");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn symlinks_and_parent_components_resolve_within_layer() {
+    let tar = RawTar::default;
+    for (tar, expected) in [
+        (tar().dir("usr/lib").symlink("lib", "usr/lib").file("lib/f", b"1"), "usr/lib/f"),
+        (tar().dir("run").symlink("var/run", "/run").file("var/run/d/f", b"1"), "run/d/f"),
+        (tar().symlink("a", ".").symlink("b", "a/..").file("b/outside/f", b"1"), "outside/f"),
+        (tar().dir("outside").symlink("l", "../outside").file("l/f", b"1"), "outside/f"),
+        (tar().file("d/f", b"1").symlink("l", "/d").hard_link("g", "l/f"), "g"),
+        (tar().file("a/../f", b"1"), "f"),
+        (tar().symlink("d/l", "../../outside").file("d/e/f", b"").file("d", b"1"), "d"),
+    ] {
+        let fixture = Fixture::new();
+        fixture.unpack(tar).expect(expected);
+
+        assert_eq!(fs::read(fixture.layer.join(expected)).unwrap(), b"1", "{expected}");
+        assert!(fixture.outside_is_untouched(), "{expected}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn hard_link_to_symlink_does_not_change_its_target() {
+    let fixture = Fixture::new();
+    let mut link = header(EntryType::Link, "link", "symlink", 0);
+    link.set_mode(0o4777);
+
+    let tar = RawTar::default().symlink("symlink", "../outside/secret").with_header(link, b"");
+    fixture.unpack(tar).unwrap();
+
+    assert!(fixture.outside_is_untouched());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_entry_does_not_change_the_root() {
+    let fixture = Fixture::new();
+    let before = fs::metadata(&fixture.layer).unwrap().mode();
+    let mut root = header(EntryType::Directory, "./", "", 0);
+    root.set_mode(0o700);
+
+    fixture.unpack(RawTar::default().with_header(root, b"")).unwrap();
+
+    assert_eq!(fs::metadata(&fixture.layer).unwrap().mode(), before);
 }
 
 #[test]
@@ -126,7 +168,7 @@ fn rejects_malformed_archives() {
     checksum[0] = b'b';
     assert!(unpack(&checksum[..], &fixture.layer, MAX_UNPACKED_SIZE).is_err());
     let sparse = RawTar::default().pax(&[("GNU.sparse.major", b"1")]).file("s", b"x");
-    assert!(matches!(fixture.unpack(sparse), Err(ImageError::Unsupported(_))));
+    assert!(matches!(fixture.unpack(sparse), Err(ImageError::Invalid(_))));
     let unknown = RawTar::default().entry(EntryType::new(b'Q'), "q", "", b"");
     assert!(matches!(fixture.unpack(unknown), Err(ImageError::Unsupported(_))));
 }
@@ -139,8 +181,8 @@ fn preserves_owner_mode_mtime_and_xattrs() {
     setuid.set_mode(0o4755);
     setuid.set_uid(7);
     setuid.set_gid(8);
-    // cap_net_raw=ep in the kernel's binary format.
-    let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
+    // cap_dac_override,cap_fowner,cap_net_raw=ep in the kernel's binary format.
+    let capability = b"\x01\0\0\x02\n\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
     let tar = RawTar::default()
         .dir("bin/")
         .pax(&[
@@ -167,7 +209,7 @@ fn preserves_owner_mode_mtime_and_xattrs() {
 #[ignore = "needs root"]
 fn rejects_out_of_range_mtime() {
     let tar = RawTar::default().pax(&[("mtime", b"-9223372036854775808.5")]).file("a", b"x");
-    assert!(matches!(Fixture::new().unpack(tar), Err(ImageError::UnsafeEntry { .. })));
+    assert!(matches!(Fixture::new().unpack(tar), Err(ImageError::Invalid(_))));
 }
 
 #[test]
@@ -195,10 +237,13 @@ fn converts_whiteouts_without_hiding_layer_entries() {
         .dir("again")
         .file("opaque/.wh..wh..opq", b"")
         .file("opaque/.wh..wh.plnk", b"")
-        .file("opaque/f", b"1");
+        .file("opaque/f", b"1")
+        .entry(EntryType::Char, "device", "", b"");
     fixture.unpack(tar).unwrap();
-    let whiteout = fs::symlink_metadata(fixture.layer.join("etc/gone")).unwrap();
-    assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0);
+    for name in ["etc/gone", "device"] {
+        let whiteout = fs::symlink_metadata(fixture.layer.join(name)).unwrap();
+        assert!(whiteout.file_type().is_char_device() && whiteout.rdev() == 0, "{name}");
+    }
     assert_eq!(fs::read(fixture.layer.join("kept")).unwrap(), b"new");
     for dir in ["again", "opaque"] {
         let mark = xattr(&fixture.layer.join(dir), "trusted.overlay.opaque");

@@ -1,11 +1,12 @@
 //! Mounts the container's root filesystem in the shim's mount namespace.
 
 use std::fs;
-use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount as sys_mount};
+use rustix::fs::{Mode, OFlags};
 
 use crate::error::{Context, OperationError};
 use crate::open_tree::{Attributes, DetachedMount};
@@ -52,27 +53,16 @@ pub fn mount(
     // A volatile overlay leaves this marker directory behind and cannot be remounted while it
     // exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
-    // The upper directory becomes the container's root, so it must have the mode and owner of the
-    // image's root.
-    copy_root_metadata(plan, &upper);
+    set_root_metadata(plan, &upper)?;
 
-    let (mut layers_dir, lowerdir_option) = lower_dirs(&plan.layers);
-    // In a user namespace, the overlay must read the layers through an ID-mapped mount of their
-    // directory. The paths in `lowerdir_option` are relative, so they remain valid in that mount.
-    if let Some(userns) = userns {
-        layers_dir = Some(map_layers(layers_dir.as_deref(), run_dir, userns)?);
-    }
-    let options = format!(
-        "lowerdir={lowerdir_option},upperdir={},workdir={},volatile",
-        escape_path(&upper)?,
-        escape_path(&work)?
-    );
-    if options.len() > MAX_OPTIONS_LEN {
-        return Err(RootfsError::TooManyLayers(plan.layers.len()));
-    }
+    let layers = match userns {
+        Some(userns) => map_layers(&plan.layers, run_dir, userns)?,
+        None => plan.layers.clone(),
+    };
+    let options =
+        format!(",upperdir={},workdir={},volatile", escape_path(&upper)?, escape_path(&work)?);
 
-    mount_overlay(layers_dir.as_deref(), &target, &options)
-        .context("failed to mount root filesystem")?;
+    mount_overlay(&layers, &target, &options, "failed to mount root filesystem")?;
     Ok(target)
 }
 
@@ -85,52 +75,59 @@ fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
         };
         let operation = || format!("failed to mount image {}", image.id);
 
-        // An overlay without an upper directory requires at least two layers, but the image may
-        // have only one. An empty directory is therefore added as the lowest layer.
-        let empty = run_dir.join("empty");
         fs::create_dir_all(source).with_context(operation)?;
-        fs::create_dir_all(&empty).with_context(operation)?;
         if image.layers.is_empty() {
             continue;
         }
 
-        let (layers_dir, lowerdir_option) = lower_dirs(&image.layers);
-        let options = format!("lowerdir={lowerdir_option}:{}", escape_path(&empty)?);
-        if options.len() > MAX_OPTIONS_LEN {
-            return Err(RootfsError::TooManyLayers(image.layers.len()));
+        // An overlay without an upper directory requires at least two layers.
+        let mut layers = image.layers.clone();
+        if layers.len() == 1 {
+            let empty = run_dir.join("empty");
+            fs::create_dir_all(&empty).with_context(operation)?;
+            layers.insert(0, empty);
         }
-        mount_overlay(layers_dir.as_deref(), source, &options).with_context(operation)?;
+        mount_overlay(&layers, source, "", &operation())?;
     }
     Ok(())
 }
 
-/// Mounts an overlay. The layer paths in `options` are relative to `layers_dir`, if it is set.
-fn mount_overlay(layers_dir: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
-    let previous_dir = std::env::current_dir()?;
-    if let Some(layers_dir) = layers_dir {
-        std::env::set_current_dir(layers_dir)?;
+/// Mounts an overlay of `layers`, lowest first. `more_options` starts with a comma, or is empty.
+///
+/// The options must fit in one page, which holds only about 50 paths. Each layer is therefore named
+/// by a file descriptor, relative to `/proc/self/fd`, so that the kernel's maximum of 500 fits.
+fn mount_overlay(
+    layers: &[PathBuf],
+    target: &Path,
+    more_options: &str,
+    operation: &str,
+) -> Result<(), RootfsError> {
+    let mut descriptors = Vec::with_capacity(layers.len());
+    for layer in layers.iter().rev() {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = rustix::fs::open(layer, flags, Mode::empty()).map_err(std::io::Error::from);
+        descriptors.push(opened.with_context(|| operation.to_owned())?);
     }
+
+    let names: Vec<String> = descriptors.iter().map(|fd| fd.as_raw_fd().to_string()).collect();
+    let options = format!("lowerdir={}{more_options}", names.join(":"));
+    if options.len() > MAX_OPTIONS_LEN {
+        return Err(RootfsError::TooManyLayers(layers.len()));
+    }
+
+    mount_relative_to_descriptors(target, &options).with_context(|| operation.to_owned())?;
+    Ok(())
+}
+
+fn mount_relative_to_descriptors(target: &Path, options: &str) -> std::io::Result<()> {
+    let previous_dir = std::env::current_dir()?;
+    std::env::set_current_dir("/proc/self/fd")?;
 
     // Device files in the image must not work. The container's own devices are on a tmpfs.
     let flags = MsFlags::MS_NODEV;
     let result = sys_mount(Some("overlay"), target, Some("overlay"), flags, Some(options));
     std::env::set_current_dir(previous_dir)?;
     Ok(result?)
-}
-
-/// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are
-/// relative to the parent, if any, because the length of the mount options is limited.
-fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
-    let parent = common_parent(layers);
-
-    let mut names = Vec::new();
-    for layer in layers.iter().rev() {
-        let relative = parent.and_then(|parent| layer.strip_prefix(parent).ok());
-        if let Ok(name) = escape_path(relative.unwrap_or(layer)) {
-            names.push(name);
-        }
-    }
-    (parent.map(Path::to_owned), names.join(":"))
 }
 
 /// Returns the deepest directory other than `/` that contains all layers, of which there must be at
@@ -158,13 +155,14 @@ fn escape_path(path: &Path) -> Result<String, RootfsError> {
     Ok(out)
 }
 
-/// Creates an ID-mapped mount of the layers' parent directory.
+/// Creates an ID-mapped mount of the layers' parent directory, through which the overlay of a user
+/// namespace must read them. Returns their paths in that mount.
 fn map_layers(
-    parent: Option<&Path>,
+    layers: &[PathBuf],
     run_dir: &Path,
     userns: &UserNamespace,
-) -> Result<PathBuf, RootfsError> {
-    let parent = parent.ok_or(RootfsError::NoCommonParent)?;
+) -> Result<Vec<PathBuf>, RootfsError> {
+    let parent = common_parent(layers).ok_or(RootfsError::NoCommonParent)?;
     let target = run_dir.join("layers");
     fs::create_dir_all(&target)
         .and_then(|()| {
@@ -174,15 +172,19 @@ fn map_layers(
             DetachedMount::open_single(parent, attributes)?.attach(fs::File::open(&target)?.as_fd())
         })
         .with_context(|| format!("failed to create ID-mapped mount of {}", parent.display()))?;
-    Ok(target)
+
+    // The parent is a prefix of every layer.
+    let relative = layers.iter().filter_map(|layer| layer.strip_prefix(parent).ok());
+    Ok(relative.map(|path| target.join(path)).collect())
 }
 
-fn copy_root_metadata(plan: &Plan, upper: &Path) {
-    if let Some(Ok(meta)) = plan.layers.last().map(fs::metadata) {
-        let _ = fs::set_permissions(upper, meta.permissions());
-        let (uid, gid) = plan.to_host_owner(meta.uid(), meta.gid());
-        let _ = std::os::unix::fs::chown(upper, Some(uid), Some(gid));
-    }
+/// Sets the owner and mode of the container's root directory, which is the upper directory. As in
+/// Docker, they do not depend on the image.
+fn set_root_metadata(plan: &Plan, upper: &Path) -> Result<(), OperationError> {
+    let (uid, gid) = plan.to_host_owner(0, 0);
+    std::os::unix::fs::chown(upper, Some(uid), Some(gid))
+        .and_then(|()| fs::set_permissions(upper, fs::Permissions::from_mode(0o755)))
+        .with_context(|| format!("failed to set the owner and mode of {}", upper.display()))
 }
 
 /// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount
@@ -199,11 +201,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lower_dirs_are_relative_and_topmost_first() {
+    fn finds_common_parent_of_layers() {
         let layers = ["/data/layers/a/fs", "/data/layers/b/fs"].map(PathBuf::from);
-        let (parent, names) = lower_dirs(&layers);
-        assert_eq!(parent, Some(PathBuf::from("/data/layers")));
-        assert_eq!(names, "b/fs:a/fs");
+        assert_eq!(common_parent(&layers), Some(Path::new("/data/layers")));
     }
 
     #[test]
