@@ -80,9 +80,11 @@ impl Peer for PeerService {
         request: Request<FindImageRequest>,
     ) -> Result<Response<FindImageResponse>, Status> {
         let caller = self.authorize(&request)?;
+        let is_cached_tag = self.images.images.is_cached_tag(&request.get_ref().reference);
         let digest = self.images.find_image(&caller, request.into_inner()).await?;
         Ok(Response::new(FindImageResponse {
             found: digest.is_some(),
+            is_cached_tag: is_cached_tag && digest.is_some(),
             manifest_digest: digest.unwrap_or_default(),
         }))
     }

@@ -84,7 +84,7 @@ impl<'a> Pipeline<'a> {
             }
         }
         let mut unpinned =
-            pin::pin_images(self.client, self.frontend, prebuilt, &existing, self.resolve_image)
+            pin::pin_images(self.client, self.frontend, prebuilt, &existing, self.resolve_image, &mut warnings)
                 .await?;
         unpinned.extend(self.pin_mounts(stack, &built_names, &existing).await?);
 

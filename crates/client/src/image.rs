@@ -42,6 +42,15 @@ impl PinnedImage {
         Some(PinnedImage { reference, platforms })
     }
 
+    /// Returns whether this is `image`, or `image` with a digest added.
+    pub fn is_pin_of(&self, image: &str) -> bool {
+        let (Ok(pinned), Ok(image)) = (ImageRef::parse(&self.reference), ImageRef::parse(image))
+        else {
+            return false;
+        };
+        pinned == image || ImageRef { digest: None, ..pinned } == image
+    }
+
     /// Sets the image reference and platforms in `spec`.
     pub fn apply(&self, spec: &mut ServiceSpec) {
         image_mut(spec).clone_from(&self.reference);
@@ -88,24 +97,58 @@ pub fn add_default_tag(spec: &mut ServiceSpec) {
     }
 }
 
-/// Resolves `image` to a digest. Returns `None` instead of an error if that fails, because other
-/// nodes may still be able to reach the registry. Returns an error if this client is not allowed to
-/// use the image.
+/// Result of looking up an image.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Lookup {
+    Current(PinnedImage),
+    /// The registry has failed, and a node has an earlier copy of the tag. It can start a new
+    /// service, but must not replace the image of a running one, which may be newer.
+    Stale(PinnedImage),
+    /// The lookup has failed, but other nodes may still be able to reach the registry.
+    Failed,
+}
+
+impl Lookup {
+    /// Returns the image that was found, even if it is stale.
+    pub fn into_image(self) -> Option<PinnedImage> {
+        match self {
+            Self::Current(image) | Self::Stale(image) => Some(image),
+            Self::Failed => None,
+        }
+    }
+}
+
+/// Looks up the digest of `image`. Fails only if this client is not allowed to use the image.
+pub async fn look_up(
+    client: &Client,
+    frontend: &dyn Frontend,
+    image: &str,
+) -> Result<Lookup, CallError> {
+    let auth = frontend.registry_auth(image).await;
+    let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
+
+    match client.images().resolve_image(request).await.map(tonic::Response::into_inner) {
+        Ok(response) if response.is_stale => Ok(Lookup::Stale(response.into())),
+        Ok(response) => Ok(Lookup::Current(response.into())),
+        Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
+            Err(CallError::Rejected(status))
+        }
+        Err(_) => Ok(Lookup::Failed),
+    }
+}
+
+/// Like [`look_up`], for an image that replaces no other.
 pub async fn resolve(
     client: &Client,
     frontend: &dyn Frontend,
     image: &str,
 ) -> Result<Option<PinnedImage>, CallError> {
-    let auth = frontend.registry_auth(image).await;
-    let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
+    Ok(look_up(client, frontend, image).await?.into_image())
+}
 
-    match client.images().resolve_image(request).await {
-        Ok(response) => Ok(Some(response.into_inner().into())),
-        Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
-            Err(CallError::Rejected(status))
-        }
-        Err(_) => Ok(None),
-    }
+/// Returns the warning for a service that keeps its digest because `image` was not resolved.
+pub fn kept_digest_warning(image: &str) -> String {
+    format!("image {image} could not be looked up in its registry, so its current digest is kept")
 }
 
 /// Resolves `image` among the images of the connected node, without contacting a registry.

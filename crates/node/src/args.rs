@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use swarm_agent::describe::kernel_hostname;
-use swarm_image::{InsecureRegistry, Mirror, RegistryAccess};
+use swarm_image::{CredentialHelper, InsecureRegistry, Mirror, RegistryAccess};
 
 pub use docker_api::{PortArg, SocketArg};
 
@@ -158,6 +158,10 @@ pub struct Args {
     /// REGISTRY=https://HOST[:PORT] (repeatable)
     #[arg(long, value_name = "[REGISTRY=]URL")]
     pub registry_mirror: Vec<Mirror>,
+    /// Get this node's credentials for pulls from REGISTRY by running docker-credential-HELPER, or
+    /// the program at an absolute path (repeatable)
+    #[arg(long, value_name = "REGISTRY=HELPER")]
+    pub registry_credential_helper: Vec<CredentialHelper>,
     #[command(flatten)]
     pub proxy: proxy::ProxyArgs,
     /// Directory of volume plugin sockets (NAME.sock) and spec files (NAME.spec, NAME.json)
@@ -313,6 +317,7 @@ impl Args {
         access.insecure.extend(self.insecure_registry.iter().cloned());
         access.certificate_dirs.clone_from(&self.registry_certs);
         access.mirrors.clone_from(&self.registry_mirror);
+        access.credential_helpers.clone_from(&self.registry_credential_helper);
         access
     }
 

@@ -14,7 +14,7 @@ use swarm_api::{
 };
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
-use swarm_rpc::FindImageRequest;
+use swarm_rpc::{FindImageRequest, FindImageResponse};
 use swarm_rpc::peer_client::PeerClient;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -272,6 +272,11 @@ impl Fetcher {
     /// Resolves a reference to its digest if a cluster node has the image. Peers serve this request
     /// only to managers.
     pub async fn find_digest(&self, reference: &str) -> Option<String> {
+        Some(self.find_on_peers(reference).await?.manifest_digest)
+    }
+
+    /// Like [`Self::find_digest`], but returns the node's whole response.
+    pub async fn find_on_peers(&self, reference: &str) -> Option<FindImageResponse> {
         for (peer, _) in self.candidate_peers(reference) {
             let Ok(channel) = self.credentials.peer_channel(&peer.listen_addr, &peer.id) else {
                 continue;
@@ -282,7 +287,7 @@ impl Fetcher {
             if let Ok(Ok(response)) = timeout(WORKER_TIMEOUT, client.find_image(request)).await
                 && response.get_ref().found
             {
-                return Some(response.into_inner().manifest_digest);
+                return Some(response.into_inner());
             }
         }
         None

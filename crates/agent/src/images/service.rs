@@ -16,7 +16,7 @@ use swarm_rpc::images_server::Images;
 use swarm_rpc::{
     CheckRegistryAuthRequest, CheckRegistryAuthResponse, CopyImageRequest, CopyImageResponse,
     CreateManifestListRequest, CreateManifestListResponse, ErrorReason, GetManifestRequest,
-    GetManifestResponse, ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
+    FindImageResponse, GetManifestResponse, ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
     ScanImageRequest, ScanImageResponse,
 };
 use tokio::sync::watch;
@@ -71,9 +71,12 @@ impl Images for ImageService {
         let distribution = match distribution {
             Ok(distribution) => distribution,
             Err(error) => {
-                let digest = self.resolve_in_cluster(&reference, restriction, error).await?;
-                let pinned = parsed.pinned(&digest).familiar();
-                return Ok(Response::new(ResolveImageResponse { pinned, ..Default::default() }));
+                let found = self.resolve_in_cluster(&reference, restriction, error).await?;
+                return Ok(Response::new(ResolveImageResponse {
+                    pinned: parsed.pinned(&found.manifest_digest).familiar(),
+                    is_stale: found.is_cached_tag,
+                    ..Default::default()
+                }));
             }
         };
 
@@ -82,6 +85,7 @@ impl Images for ImageService {
             platforms: distribution.platforms.into_iter().map(to_api_platform).collect(),
             media_type: distribution.media_type,
             size: distribution.size,
+            is_stale: distribution.is_stale,
         }))
     }
 
@@ -230,19 +234,19 @@ impl ImageService {
         reference: &str,
         restriction: Option<&Restriction>,
         error: ImageError,
-    ) -> Result<String, Status> {
+    ) -> Result<FindImageResponse, Status> {
         // The local lookup failed with the restriction. If it succeeds without the restriction,
         // this node has a copy that the caller may not use.
         let has_forbidden_local_copy =
             restriction.is_some() && self.engine.images().get(reference).await.is_ok();
         if !has_forbidden_local_copy {
-            let peer_digest = match (self.fetcher)() {
-                Some(fetcher) => fetcher.find_digest(reference).await,
+            let found = match (self.fetcher)() {
+                Some(fetcher) => fetcher.find_on_peers(reference).await,
                 None => None,
             };
-            let Some(digest) = peer_digest else { return Err(to_status(error)) };
+            let Some(found) = found else { return Err(to_status(error)) };
             if restriction.is_none_or(|restriction| restriction.repository_allowed) {
-                return Ok(digest);
+                return Ok(found);
             }
         }
 

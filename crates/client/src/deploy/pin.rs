@@ -8,7 +8,7 @@ use swarm_api::{PullPolicy, Service, ServiceSpec};
 use swarm_reference::ImageRef;
 
 use crate::frontend::Frontend;
-use crate::image::{self, PinnedImage, image_mut};
+use crate::image::{self, Lookup, PinnedImage, image_mut};
 use crate::{CallError, Client};
 
 /// Policy for registry lookups.
@@ -45,12 +45,14 @@ impl ResolveImage {
 pub(super) struct Resolver<'a> {
     client: &'a Client,
     frontend: &'a dyn Frontend,
-    results: BTreeMap<String, Option<PinnedImage>>,
+    results: BTreeMap<String, Lookup>,
+    /// Images for which the caller has fallen back to the deployed digest.
+    kept: BTreeSet<String>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(client: &'a Client, frontend: &'a dyn Frontend) -> Self {
-        Self { client, frontend, results: BTreeMap::new() }
+        Self { client, frontend, results: BTreeMap::new(), kept: BTreeSet::new() }
     }
 
     /// Returns the pinned image, or `None` if it cannot be resolved. An image that this client may
@@ -60,19 +62,28 @@ impl<'a> Resolver<'a> {
         name: &str,
         has_fallback: bool,
     ) -> Result<Option<PinnedImage>, CallError> {
-        if let Some(result) = self.results.get(name) {
-            return Ok(result.clone());
-        }
+        let lookup = match self.results.get(name).cloned() {
+            Some(lookup) => lookup,
+            None => match image::look_up(self.client, self.frontend, name).await {
+                Ok(lookup) => lookup,
+                // Not remembered: another service may name the same image without having a
+                // fallback.
+                Err(_) if has_fallback => return Ok(None),
+                Err(error) => return Err(error),
+            },
+        };
+        self.results.insert(name.to_owned(), lookup.clone());
 
-        match image::resolve(self.client, self.frontend, name).await {
-            Ok(result) => {
-                self.results.insert(name.to_owned(), result.clone());
-                Ok(result)
-            }
-            // Not remembered: another service may name the same image without having a fallback.
-            Err(_) if has_fallback => Ok(None),
-            Err(error) => Err(error),
+        if has_fallback && !matches!(lookup, Lookup::Current(_)) {
+            self.kept.insert(name.to_owned());
+            return Ok(None);
         }
+        Ok(lookup.into_image())
+    }
+
+    /// Returns a warning for each image that has kept its deployed digest.
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        self.kept.iter().map(|name| image::kept_digest_warning(name))
     }
 }
 
@@ -87,6 +98,7 @@ pub(super) async fn pin_images(
     specs: Vec<&mut ServiceSpec>,
     existing: &[Service],
     policy: ResolveImage,
+    warnings: &mut Vec<String>,
 ) -> Result<BTreeSet<String>, CallError> {
     let mut resolver = Resolver::new(client, frontend);
     let mut unresolved = BTreeSet::new();
@@ -116,6 +128,7 @@ pub(super) async fn pin_images(
         }
     }
 
+    warnings.extend(resolver.warnings());
     Ok(unresolved)
 }
 

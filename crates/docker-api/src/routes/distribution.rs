@@ -2,13 +2,15 @@
 //! pin a service's image.
 
 use axum::extract::State;
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Json;
+use swarm_api::{RegistryAuth, ServiceSpec};
+use swarm_client::image::{PinnedImage, kept_digest_warning};
 use swarm_docker_types::image::{Descriptor, DistributionInspect, Platform};
 use swarm_rpc::ResolveImageRequest;
 
 use crate::api::Api;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::registry_auth;
 use crate::route::Path;
 
@@ -19,8 +21,13 @@ pub async fn inspect(
     headers: HeaderMap,
 ) -> Result<Json<DistributionInspect>> {
     let auth = registry_auth::for_image(&headers, &reference)?;
-    let request = ResolveImageRequest { reference, auth, local_only: false };
+    let request = ResolveImageRequest { reference: reference.clone(), auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();
+    if resolved.is_stale {
+        // The client would pin its services to an image that may be older than theirs.
+        let message = format!("the registry of {reference} did not resolve it");
+        return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    }
 
     let digest = resolved.pinned.split_once('@').map_or("", |(_, digest)| digest).to_owned();
     let platforms = resolved
@@ -31,4 +38,30 @@ pub async fn inspect(
         descriptor: Descriptor { media_type: resolved.media_type, digest, size: resolved.size },
         platforms: platforms.collect(),
     }))
+}
+
+/// Restores the digest and platforms of the `stored` spec if `spec` names the same tag and its
+/// registry has failed. Docker's client then sends the bare tag, which would replace all tasks
+/// while they cannot pull. Returns a warning if it has done so.
+pub async fn keep_digest_during_outage(
+    api: &Api,
+    spec: &mut ServiceSpec,
+    stored: &ServiceSpec,
+    auth: Option<RegistryAuth>,
+) -> Option<String> {
+    let current = PinnedImage::from_spec(stored)?;
+    let reference = spec.container()?.image.clone();
+    if reference.contains('@') || !current.reference.contains('@') || !current.is_pin_of(&reference)
+    {
+        return None;
+    }
+
+    let request = ResolveImageRequest { reference: reference.clone(), auth, local_only: false };
+    let resolved = api.client().images().resolve_image(request).await;
+    if resolved.is_ok_and(|resolved| !resolved.get_ref().is_stale) {
+        return None;
+    }
+
+    current.apply_to_declared(spec);
+    Some(kept_digest_warning(&reference))
 }

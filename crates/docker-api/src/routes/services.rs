@@ -20,6 +20,7 @@ use swarm_rpc::{
 };
 use swarm_spec::volume_credentials::redact_service;
 
+use super::distribution::keep_digest_during_outage;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -218,17 +219,23 @@ pub async fn update(
         allow_unrunnable: true,
         ..UpdateServiceRequest::default()
     };
+    let mut image_warning = None;
     if !rollback {
         let mut spec: spec::ServiceSpec = body.decode()?;
         resolve_network_names(&api, &mut spec, stored.spec.as_ref()).await?;
-        spec.inherit_extensions(Mirror::from_api(&stored.spec.unwrap_or_default()));
-        let spec = spec.into_api()?;
-        request.registry_auth = registry_auth::for_image(&headers, image(&spec))?;
+        let stored = stored.spec.unwrap_or_default();
+        spec.inherit_extensions(Mirror::from_api(&stored));
+
+        let mut spec = spec.into_api()?;
+        let auth = registry_auth::for_image(&headers, image(&spec))?;
+        image_warning = keep_digest_during_outage(&api, &mut spec, &stored, auth.clone()).await;
+        request.registry_auth = auth;
         request.spec = Some(spec);
     }
 
-    let response = call!(api, update_service, request)?;
-    Ok(Json(ServiceResponse::new(String::new(), response.warnings)))
+    let mut warnings = call!(api, update_service, request)?.warnings;
+    warnings.extend(image_warning);
+    Ok(Json(ServiceResponse::new(String::new(), warnings)))
 }
 
 /// Replaces network names with IDs if the stored attachments have extension fields, which are

@@ -2,15 +2,15 @@
 //! node pulls the image. Does not fetch layers or modify the store.
 
 use bytes::{Bytes, BytesMut};
-use swarm_reference::ImageRef;
+use swarm_reference::{ImageRef, strip_tag};
 
 use super::catalog::Records;
 use super::config::ConfigFile;
 use super::error::{ImageError, Result};
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST, Platform};
-use super::registry::{Registry, RegistryAuth};
-use super::{ImageStore, Restriction, digest};
+use super::registry::{Registry, RegistryAuth, retry};
+use super::{ImageStore, Inner, Restriction, digest};
 
 /// Summary of the manifest or index that a name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,9 @@ pub struct Distribution {
     pub size: u64,
     /// Supported platforms. Empty if the index does not specify any.
     pub platforms: Vec<Platform>,
+    /// Whether the registry has failed, and this is the image that the tag had when this node last
+    /// saw it. A running service may have a newer one.
+    pub is_stale: bool,
 }
 
 impl ImageStore {
@@ -45,10 +48,34 @@ impl ImageStore {
             return Ok(local.clone());
         }
 
-        match self.registry_distribution(name, auth, restriction).await {
-            Ok(remote) => Ok(remote),
-            Err(error) => local.ok_or(error),
+        let local = match self.registry_distribution(name, auth, restriction).await {
+            Ok(remote) => return Ok(remote),
+            Err(error) => local.ok_or(error)?,
+        };
+        if !self.is_cached_tag(name) {
+            return Ok(local);
         }
+
+        // The registry would have named the index, and not the manifest for this node's platform.
+        let name = name.to_owned();
+        let index = self.with_inner(move |inner| Ok(inner.pulled_index(&name))).await?;
+        Ok(Distribution { is_stale: true, ..index.unwrap_or(local) })
+    }
+
+    /// Returns whether `name` is a local tag that is only a copy of a registry's, unlike one that
+    /// was built or loaded on this node.
+    pub fn is_cached_tag(&self, name: &str) -> bool {
+        let Ok(reference @ ImageRef { digest: None, .. }) = ImageRef::parse(name) else {
+            return false;
+        };
+
+        let records = self.inner.catalog.records();
+        let tag = reference.tagged_name();
+        let Some(record) = records.find_by_tag(&tag) else { return false };
+
+        let is_in_registry = record.pulled_from.contains(&reference.familiar_name())
+            || (reference.has_registry_host() && record.has_repo_digest(&tag));
+        is_in_registry && !records.lists.contains_key(&tag)
     }
 
     /// Lists the tags of a repository in its registry.
@@ -81,7 +108,14 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<Distribution> {
         let image = self.get_allowed(name, restriction).await?;
-        let bytes = self.read_document(name).await?;
+        let mut bytes = self.read_document(name).await?;
+
+        // The digest in the name can be that of the index from which the image was pulled.
+        if let Some((_, pinned)) = name.split_once('@') {
+            let pinned = pinned.to_owned();
+            let stored = self.with_inner(move |inner| inner.blobs.read_json(&pinned)).await;
+            bytes = stored.unwrap_or(bytes);
+        }
         let document = Document::parse(&bytes)?;
 
         let mut distribution =
@@ -106,7 +140,8 @@ impl ImageStore {
         // Unlike an index, a manifest does not name its platform.
         if let Document::Manifest(manifest) = &document {
             manifest.check_config_type()?;
-            let config = ConfigFile::parse(&fetch_small_blob(&registry, &manifest.config).await?)?;
+            let bytes = retry::while_busy(|| fetch_small_blob(&registry, &manifest.config)).await?;
+            let config = ConfigFile::parse(&bytes)?;
             distribution.platforms = vec![Platform {
                 os: config.os,
                 architecture: config.architecture,
@@ -150,13 +185,32 @@ impl ImageStore {
         let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, None).await?;
 
         for mirror in mirrors {
-            if let Ok((bytes, digest)) = mirror.fetch_manifest(reference.digest.as_deref()).await {
+            if let Ok((bytes, digest)) = self.root_document(&mirror, restriction).await {
                 return Ok((mirror, bytes, digest));
             }
         }
 
-        let (bytes, digest) = upstream.fetch_manifest(reference.digest.as_deref()).await?;
+        let (bytes, digest) = self.root_document(&upstream, restriction).await?;
         Ok((upstream, bytes, digest))
+    }
+}
+
+impl Inner {
+    /// Describes the index from which the image with the tag `name` was pulled, if there is one.
+    fn pulled_index(&self, name: &str) -> Option<Distribution> {
+        let tag = ImageRef::parse(name).ok()?.tagged_name();
+        let records = self.catalog.records();
+        let record = records.find_by_tag(&tag)?;
+
+        for (repository, digest) in record.digests.iter().filter_map(|name| name.split_once('@')) {
+            if repository == strip_tag(&tag)
+                && let Ok(bytes) = self.blobs.read_json(digest)
+                && let Ok(index @ Document::Index(_)) = Document::parse(&bytes)
+            {
+                return Some(Distribution::new(&index, digest.to_owned(), bytes.len()));
+            }
+        }
+        None
     }
 }
 
@@ -187,7 +241,7 @@ impl Distribution {
         };
 
         let media_type = media_type.as_deref().unwrap_or(default_type).to_owned();
-        Self { media_type, digest, size: size as u64, platforms }
+        Self { media_type, digest, size: size as u64, platforms, is_stale: false }
     }
 }
 

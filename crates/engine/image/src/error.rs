@@ -108,6 +108,13 @@ pub enum ImageError {
     Interrupted,
 }
 
+impl ImageError {
+    /// Returns whether the registry is temporarily unable to answer.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self, Self::Busy { .. } | Self::Timeout { .. } | Self::Unreachable { .. })
+    }
+}
+
 impl From<ImageRefError> for ImageError {
     fn from(ImageRefError { reference, reason }: ImageRefError) -> Self {
         Self::InvalidReference { reference, reason: reason.to_owned() }

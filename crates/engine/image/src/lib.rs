@@ -19,6 +19,7 @@ mod derive;
 mod digest;
 mod disk_pressure;
 mod distribution;
+mod documents;
 mod entries;
 mod error;
 mod gc;
@@ -66,6 +67,7 @@ use self::blobs::Blobs;
 use self::build_cache::BuildCache;
 use self::catalog::{Catalog, ImageRecord};
 use self::config::ConfigFile;
+use self::documents::DocumentCache;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
 use self::manifest::{Document, Manifest, ManifestSearch};
@@ -90,7 +92,7 @@ pub use self::plugin::RemotePlugin;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{
-    InsecureRegistry, InvalidInsecureRegistry, InvalidMirror, Mirror, RegistryAccess, RegistryAuth,
+    CredentialHelper, InsecureRegistry, InvalidCredentialHelper, InvalidInsecureRegistry, InvalidMirror, Mirror, RegistryAccess, RegistryAuth,
     RegistryLookup, TrustedRegistries, TrustedRegistry,
 };
 pub use self::remove::{ImageUser, Removed};
@@ -127,6 +129,7 @@ struct Inner {
     /// Held while the catalog is modified and while unreferenced content is removed.
     catalog_lock: Arc<tokio::sync::Mutex<()>>,
     download_locks: KeyedLocks,
+    documents: DocumentCache,
     /// Serializes the updates of a tag in a registry.
     remote_tag_locks: KeyedLocks,
     registries: Mutex<Arc<RegistryAccess>>,
@@ -149,6 +152,7 @@ impl ImageStore {
                 leases: Mutex::default(),
                 catalog_lock: Arc::default(),
                 download_locks: KeyedLocks::default(),
+                documents: DocumentCache::default(),
                 remote_tag_locks: KeyedLocks::default(),
                 registries: Mutex::new(Arc::new(registries)),
                 admission: OnceLock::new(),

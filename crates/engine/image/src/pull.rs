@@ -21,7 +21,7 @@ use swarm_reference::ImageRef;
 
 use self::download::Download;
 use super::error::{ImageError, Result};
-use super::manifest::{Descriptor, Document, Manifest, Platform};
+use super::manifest::{Descriptor, Document, Manifest, ManifestSearch, Platform};
 use super::registry::{self, Registry, RegistryAuth};
 use super::{Image, ImageStore, Names, Restriction, blobs, digest};
 
@@ -107,7 +107,7 @@ impl ImageStore {
             }
         }
 
-        self.pull_from(&upstream, &platform, &options, &progress).await
+        self.pull_from(&upstream.waiting_out_outages(), &platform, &options, &progress).await
     }
 
     /// Pulls the image from one source, which is a mirror or the upstream registry.
@@ -119,7 +119,8 @@ impl ImageStore {
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<Image> {
         let reference = registry.reference();
-        let resolved = self.resolve_manifest(registry, reference, platform).await?;
+        let restriction = options.restriction.as_ref();
+        let resolved = self.resolve_manifest(registry, platform, restriction).await?;
         resolved.manifest.check_config_type()?;
 
         // Progress is reported only for layers.
@@ -129,7 +130,6 @@ impl ImageStore {
                 progress(step);
             }
         };
-        let restriction = options.restriction.as_ref();
         self.fetch_blobs(registry, &resolved.manifest, restriction, &progress).await?;
 
         let mut names = if options.unnamed {
@@ -195,36 +195,31 @@ impl ImageStore {
         registry::log_in(&self.registries(), registry, auth).await
     }
 
-    /// Fetches and stores the manifest, resolving and storing the index first if there is one.
+    /// Fetches and stores the manifest for `platform`, and the indexes that lead to it.
     async fn resolve_manifest(
         &self,
         registry: &Registry,
-        reference: &ImageRef,
         platform: &Platform,
+        restriction: Option<&Restriction>,
     ) -> Result<ResolvedManifest> {
-        let (bytes, pinned_digest) = registry.fetch_manifest(reference.digest.as_deref()).await?;
-        let document = Document::parse(&bytes)?;
-        self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
+        let name = registry.reference().familiar();
+        let mut search = ManifestSearch::new(&name, platform);
+        let (mut bytes, pinned_digest) = self.root_document(registry, restriction).await?;
+        let mut digest = pinned_digest.clone();
 
-        let index = match document {
-            Document::Manifest(manifest) => {
-                return Ok(ResolvedManifest {
-                    digest: pinned_digest.clone(),
-                    pinned_digest,
-                    manifest,
-                });
-            }
-            Document::Index(index) => index,
-        };
+        loop {
+            let document = Document::parse(&bytes)?;
+            self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
 
-        let entry = index.select(&reference.familiar(), platform)?;
-        let (bytes, digest) = registry.fetch_manifest(Some(&entry.digest)).await?;
-        let Document::Manifest(manifest) = Document::parse(&bytes)? else {
-            let reason = format!("nested index {digest}");
-            return Err(ImageError::Unsupported(reason));
-        };
-        self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
-        Ok(ResolvedManifest { digest, pinned_digest, manifest })
+            let index = match document {
+                Document::Manifest(manifest) => {
+                    return Ok(ResolvedManifest { digest, pinned_digest, manifest });
+                }
+                Document::Index(index) => index,
+            };
+            digest = search.next_entry(&index)?.digest;
+            bytes = self.listed_document(registry, &digest, restriction).await?;
+        }
     }
 
     /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per
@@ -232,7 +227,7 @@ impl ImageStore {
     async fn fetch_blob(
         &self,
         registry: &Registry,
-        blob: Descriptor,
+        mut blob: Descriptor,
         allow_reuse: bool,
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<()> {
@@ -241,6 +236,11 @@ impl ImageStore {
         if allow_reuse && self.has_blob(&blob.digest).await {
             progress(PullProgress::new(&blob, PullStep::Exists, blob.size));
             return Ok(());
+        }
+
+        // Docker does not require the size.
+        if blob.size == 0 {
+            blob.size = registry.blob_size(&blob.digest).await?;
         }
 
         let on_bytes = |current| progress(PullProgress::new(&blob, PullStep::Downloading, current));

@@ -5,6 +5,7 @@
 
 mod access;
 mod auth;
+mod credential_helper;
 mod mirror;
 mod referrers;
 mod response;
@@ -16,13 +17,14 @@ mod tls_error;
 mod trusted;
 mod upload;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use swarm_http_client::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
+use swarm_http_client::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, RANGE};
 use swarm_http_client::{
-    Body, Client, Error as HttpError, Request, Response, ResponseBody, StatusCode,
+    Body, Client, Error as HttpError, Method, Request, Response, ResponseBody, StatusCode, Url,
 };
 use swarm_reference::ImageRef;
 
@@ -30,7 +32,9 @@ use self::access::Route;
 pub use self::access::{InsecureRegistry, InvalidInsecureRegistry, RegistryAccess};
 use self::auth::AuthError;
 pub use self::auth::RegistryAuth;
+pub use self::credential_helper::{CredentialHelper, InvalidCredentialHelper};
 pub use self::mirror::{InvalidMirror, Mirror};
+use self::retry::Retries;
 use self::tls_error::TlsHints;
 pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
 use super::blobs::{MAX_BLOB_SIZE, verify_digest};
@@ -48,6 +52,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`].
 /// Prevents a slow registry from stalling a pull.
 const REQUEST_TIMEOUT_FACTOR: u32 = 4;
+/// Longest outage that a pull waits out before it has the manifest. A task's other sources are
+/// tried only afterwards.
+const MANIFEST_OUTAGE_TOLERANCE: Duration = Duration::from_secs(16);
+/// Longest outage that the download of a blob waits out. Docker's retries take 50 seconds.
+const BLOB_OUTAGE_TOLERANCE: Duration = Duration::from_secs(60);
 /// Accepted manifest media types, in order of preference.
 const MANIFEST_MEDIA_TYPES: [&str; 4] =
     [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_MANIFEST_LIST];
@@ -57,12 +66,23 @@ pub(super) struct Registry {
     http: Client,
     /// Repository URL without a trailing slash.
     url: String,
+    /// URL of the API's root, `/v2/`.
+    base_url: String,
     reference: ImageRef,
-    auth: Option<RegistryAuth>,
+    /// Current credentials. The lock is never held across an await.
+    auth: Mutex<Option<RegistryAuth>>,
+    /// Supplies credentials if there are none, or if the registry rejects them.
+    credential_helper: Option<CredentialHelper>,
     /// Scope requested from the token service.
     scope: String,
     /// Cached `Authorization` header. The lock is never held across an await.
     authorization: Mutex<Option<HeaderValue>>,
+    /// Whether the registry has sent any response.
+    has_responded: AtomicBool,
+    /// Whether a request has succeeded or has been challenged, or the root has been probed.
+    knows_authentication: AtomicBool,
+    /// Whether requests wait out an outage, because no other source remains.
+    waits_out_outages: bool,
     request_timeout: Duration,
     tls_hints: TlsHints,
     /// Whether the registry is configured at runtime and reached over the cluster's networks.
@@ -107,7 +127,18 @@ impl Registry {
             });
         }
 
-        Self::with_route(route, access, reference, auth, response_timeout)
+        let registry = Self::with_route(route, access, reference, auth, response_timeout)?;
+        Ok(Self { credential_helper: access.credential_helper(&reference.registry), ..registry })
+    }
+
+    /// Makes requests wait out a short outage, instead of failing after a few seconds.
+    pub(super) fn waiting_out_outages(self) -> Self {
+        Self { waits_out_outages: true, ..self }
+    }
+
+    /// Returns the longest outage that the download of a blob waits out.
+    pub(super) fn blob_outage_tolerance(&self) -> Duration {
+        if self.waits_out_outages { BLOB_OUTAGE_TOLERANCE } else { Duration::ZERO }
     }
 
     fn with_route(
@@ -125,10 +156,15 @@ impl Registry {
         Ok(Self {
             http,
             url: format!("{}{}", route.url(&reference.registry), reference.repository),
+            base_url: route.url(&reference.registry),
             reference: reference.clone(),
-            auth,
+            auth: Mutex::new(auth),
+            credential_helper: None,
             scope: format!("repository:{}:pull", reference.repository),
             authorization: Mutex::default(),
+            has_responded: AtomicBool::new(false),
+            knows_authentication: AtomicBool::new(false),
+            waits_out_outages: false,
             request_timeout: response_timeout * REQUEST_TIMEOUT_FACTOR,
             tls_hints: access.tls_hints(route.host(&reference.registry), &route),
             is_cluster_registry: access.trusted.find(&reference.registry).is_some(),
@@ -172,7 +208,50 @@ impl Registry {
     pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let expected = digest.or(self.reference.digest.as_deref());
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
-        retry::while_busy(|| self.try_fetch_manifest(name, expected)).await
+
+        let tolerance =
+            if self.waits_out_outages { MANIFEST_OUTAGE_TOLERANCE } else { Duration::ZERO };
+        let mut retries = Retries::new(tolerance);
+        loop {
+            match self.try_fetch_manifest(name, expected).await {
+                Err(error) if self.may_recover_from(&error) => retries.wait(error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    /// A registry that has never responded is probably unreachable from this node. That is common
+    /// for images that exist only in the cluster, so it must fail at once.
+    fn may_recover_from(&self, error: &ImageError) -> bool {
+        match error {
+            ImageError::Busy { .. } => true,
+            ImageError::Unreachable { .. } => self.has_responded.load(Ordering::Relaxed),
+            _ => false,
+        }
+    }
+
+    /// Returns the digest of the reference's manifest or index from a HEAD request, which Docker
+    /// Hub does not count as a pull. Returns `None` if only a GET request can tell: the header is
+    /// optional, and the response to HEAD does not explain an error.
+    pub(super) async fn head_manifest(&self) -> Result<Option<String>> {
+        let ImageRef { digest: pinned, tag, .. } = &self.reference;
+        let name = pinned.as_deref().or(tag.as_deref()).unwrap_or("latest");
+        let request = self.http.request(Method::HEAD, format!("{}/manifests/{name}", self.url));
+        let request = request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "));
+
+        let response = match self.send(request.timeout(self.request_timeout)).await {
+            Ok(response) => response,
+            Err(error) if error.is_outage() && !self.may_recover_from(&error) => {
+                return Err(error);
+            }
+            Err(_) => return Ok(None),
+        };
+        if pinned.is_some() {
+            return Ok(pinned.clone());
+        }
+
+        let reported = header_text(response.headers(), "docker-content-digest");
+        Ok(digest::hex_part(reported).is_ok().then(|| reported.to_owned()))
     }
 
     /// Fetches the manifest or index with another tag than that of the reference. Returns the
@@ -208,14 +287,52 @@ impl Registry {
     /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to
     /// arbitrary hosts.
     pub(super) async fn open_blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobStream> {
-        let mut request = self.http.get(format!("{}/blobs/{}", self.url, blob.digest));
+        let url = format!("{}/blobs/{}", self.url, blob.digest);
+
         if offset > 0 {
-            request = request.header(RANGE, format!("bytes={offset}-"));
+            let request = self.http.get(&url).header(RANGE, format!("bytes={offset}-"));
+            let response = self.exchange(request).await?;
+            let status = response.status();
+            let range = header_text(response.headers(), CONTENT_RANGE.as_str());
+            let resumed = status == StatusCode::PARTIAL_CONTENT
+                && range.starts_with(&format!("bytes {offset}-"));
+
+            // Some proxies reject a range or send another one. The blob is then requested whole.
+            let is_wrong_range = status == StatusCode::RANGE_NOT_SATISFIABLE
+                || (status == StatusCode::PARTIAL_CONTENT && !resumed);
+            if !is_wrong_range {
+                return self.blob_stream(response, resumed).await;
+            }
         }
 
-        let response = self.send(request).await?;
-        let resumed = response.status() == StatusCode::PARTIAL_CONTENT;
-        Ok(BlobStream { resumed, body: response.into_body(MAX_BLOB_SIZE) })
+        let response = self.exchange(self.http.get(&url)).await?;
+        self.blob_stream(response, false).await
+    }
+
+    async fn blob_stream(&self, response: Response, resumed: bool) -> Result<BlobStream> {
+        let status = response.status();
+        if status.is_success() {
+            return Ok(BlobStream { resumed, body: response.into_body(MAX_BLOB_SIZE) });
+        }
+
+        // A signed URL has probably expired. The registry signs a new one for the next attempt.
+        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        if is_denied && !self.is_own_response(&response) {
+            let host = response.url().host_str().unwrap_or_default();
+            let reason = format!("its storage at {host} responded with status {}", status.as_u16());
+            return Err(self.error(reason));
+        }
+        Err(self.status_error(response).await)
+    }
+
+    /// Returns the size in bytes of a blob whose descriptor omits it.
+    pub(super) async fn blob_size(&self, digest: &str) -> Result<u64> {
+        let url = format!("{}/blobs/{digest}", self.url);
+        let head = || self.send(self.http.request(Method::HEAD, &url).timeout(self.request_timeout));
+        let response = retry::while_busy(head).await?;
+
+        let size = header_text(response.headers(), CONTENT_LENGTH.as_str()).parse();
+        size.map_err(|_| self.error(format!("the size of blob {digest} is unknown")))
     }
 
     pub(super) fn is_cluster_registry(&self) -> bool {
@@ -226,30 +343,93 @@ impl Registry {
         &self.reference
     }
 
-    /// Sends a request and fails on a non-success status. If the registry itself asks for
-    /// credentials, authenticates and retries once; later requests reuse the authorization.
+    /// Like [`Self::exchange`], but fails on a non-success status.
     async fn send(&self, request: Request) -> Result<Response> {
-        let retry_request = request.try_clone();
-        let mut response = self.send_once(request).await?;
-        if response.is_challenge()
-            && let Some(retry_request) = retry_request
-        {
-            let auth = self.auth.as_ref();
-            let result = auth::authorize(&self.http, response.headers(), auth, &self.scope).await;
-            let header = result.map_err(|error| match error {
-                AuthError::Transport(error) => self.transport_error(&error),
-                error if error.is_denied() => self.unauthorized_error(error.to_string()),
-                error => self.error(error.to_string()),
-            })?;
-            *self.authorization.lock() = Some(header);
-            response = self.send_once(retry_request).await?;
-        }
-
+        let response = self.exchange(request).await?;
         if response.status().is_success() {
             Ok(response)
         } else {
             Err(self.status_error(response).await)
         }
+    }
+
+    /// Sends a request. If the registry denies it, repeats it with new credentials from the helper,
+    /// because those that were stored with a service may have expired.
+    async fn exchange(&self, request: Request) -> Result<Response> {
+        let retry_request = self.credential_helper.as_ref().and_then(|_| request.try_clone());
+        let had_credentials = self.auth.lock().is_some();
+        let result = self.send_authorized(request).await;
+
+        let is_denied = match &result {
+            Ok(response) => {
+                matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+                    && self.is_own_response(response)
+            }
+            Err(error) => matches!(error, ImageError::Unauthorized { .. }),
+        };
+        let Some(retry_request) = retry_request.filter(|_| is_denied && had_credentials) else {
+            return result;
+        };
+
+        *self.auth.lock() = None;
+        *self.authorization.lock() = None;
+        self.knows_authentication.store(false, Ordering::Relaxed);
+        self.send_authorized(retry_request).await
+    }
+
+    /// Sends a request. If the registry itself asks for credentials, authenticates and retries
+    /// once; later requests reuse the authorization.
+    async fn send_authorized(&self, request: Request) -> Result<Response> {
+        let retry_request = request.try_clone();
+        let response = self.send_once(request).await?;
+        let Some(retry_request) = retry_request else { return Ok(response) };
+        let status = response.status();
+        let is_challenge = response.is_challenge();
+        let headers = is_challenge.then(|| response.headers().clone());
+
+        let challenge = if is_challenge || status.is_success() {
+            self.knows_authentication.store(true, Ordering::Relaxed);
+            headers
+        } else if matches!(status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) {
+            self.probe_for_challenge().await
+        } else {
+            None
+        };
+        let Some(challenge) = challenge else { return Ok(response) };
+
+        self.authenticate(&challenge).await?;
+        self.send_once(retry_request).await
+    }
+
+    /// Returns the headers of the challenge for the API's root, unless the registry is known not to
+    /// need this. Some registries send no other challenge, and hide their private repositories.
+    async fn probe_for_challenge(&self) -> Option<HeaderMap> {
+        if self.knows_authentication.swap(true, Ordering::Relaxed) {
+            return None;
+        }
+
+        let request = self.http.get(&self.base_url).timeout(self.request_timeout);
+        let response = request.send().await.ok()?;
+        response.is_challenge().then(|| response.headers().clone())
+    }
+
+    /// Answers a challenge, and stores the result for the following requests.
+    async fn authenticate(&self, challenge: &HeaderMap) -> Result<()> {
+        let mut auth = self.auth.lock().clone();
+        if let Some(helper) = self.credential_helper.as_ref().filter(|_| auth.is_none()) {
+            auth = helper.get().await.map_err(|error| self.unauthorized_error(error.to_string()))?;
+            *self.auth.lock() = auth.clone();
+        }
+
+        let result = auth::authorize(&self.http, challenge, auth.as_ref(), &self.scope).await;
+        let header = result.map_err(|error| match error {
+            AuthError::Transport(error) => self.transport_error(&error),
+            error if error.is_denied() => self.unauthorized_error(error.to_string()),
+            error if error.is_temporary() => self.busy_error(format!("token service: {error}")),
+            error => self.error(error.to_string()),
+        })?;
+        *self.authorization.lock() = Some(header);
+        Ok(())
     }
 
     async fn send_once(&self, request: Request) -> Result<Response> {
@@ -258,7 +438,15 @@ impl Registry {
             Some(header) => request.header(AUTHORIZATION, header),
             None => request,
         };
-        request.send().await.map_err(|error| self.transport_error(&error))
+
+        let response = request.send().await.map_err(|error| self.transport_error(&error))?;
+        self.has_responded.store(true, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    /// Returns whether the response is from the registry, and not from the target of a redirect.
+    fn is_own_response(&self, response: &Response) -> bool {
+        Url::parse(&self.base_url).is_ok_and(|url| url.origin() == response.url().origin())
     }
 
     /// Reads the body of a response. Returns `None` if it exceeds `limit` bytes.
@@ -280,27 +468,25 @@ impl Registry {
         let reference = self.reference.familiar();
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                let reason = format!("rate limit exceeded: {}", error.description);
+                let reason = format!("rate limit exceeded: {}", error.description());
                 ImageError::Busy { registry, reference, reason, retry_after }
             }
-            StatusCode::BAD_GATEWAY
-            | StatusCode::SERVICE_UNAVAILABLE
-            | StatusCode::GATEWAY_TIMEOUT => {
-                let reason = format!("status {}: {}", status.as_u16(), error.description);
+            _ if retry::is_temporary(status) => {
+                let reason = format!("status {}: {}", status.as_u16(), error.description());
                 ImageError::Busy { registry, reference, reason, retry_after }
             }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                self.unauthorized_error(error.description)
+                self.unauthorized_error(error.description().to_owned())
             }
             StatusCode::NOT_FOUND if error.code != "BLOB_UNKNOWN" => {
                 ImageError::NotInRegistry { registry, reference }
             }
-            _ => self.error(format!("status {}: {}", status.as_u16(), error.description)),
+            _ => self.error(format!("status {}: {}", status.as_u16(), error.description())),
         }
     }
 
     /// Converts a failed or incomplete request into an error.
-    fn transport_error(&self, error: &HttpError) -> ImageError {
+    pub(super) fn transport_error(&self, error: &HttpError) -> ImageError {
         let registry = self.reference.registry.clone();
         let reference = self.reference.familiar();
 
@@ -319,8 +505,20 @@ impl Registry {
             ImageError::Busy { registry, reference, reason, retry_after: None }
         } else if error.is_connect() {
             ImageError::Unreachable { registry, reference, reason }
+        } else if matches!(error, HttpError::Interrupted(_)) {
+            self.busy_error(reason)
         } else {
             ImageError::Registry { registry, reference, reason }
+        }
+    }
+
+    /// Returns an [`ImageError::Busy`] for a failure that is probably temporary.
+    pub(super) fn busy_error(&self, reason: String) -> ImageError {
+        ImageError::Busy {
+            registry: self.reference.registry.clone(),
+            reference: self.reference.familiar(),
+            reason,
+            retry_after: None,
         }
     }
 
@@ -336,6 +534,11 @@ impl Registry {
     pub(super) fn error(&self, reason: String) -> ImageError {
         registry_error(&self.reference, reason)
     }
+}
+
+/// Returns the value of a header, or an empty string if it is missing or not text.
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 fn registry_error(reference: &ImageRef, reason: String) -> ImageError {

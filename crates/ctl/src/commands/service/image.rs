@@ -5,6 +5,7 @@ use anyhow::Result;
 use swarm_api::mount::Type;
 use swarm_api::{Mount, ServiceSpec};
 pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
+use swarm_client::image::{Lookup, kept_digest_warning, look_up};
 use swarm_reference::ImageRef;
 
 use crate::client::Client;
@@ -19,27 +20,31 @@ async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
     resolved.map_err(|error| client.convert_error(error))
 }
 
-/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image
-/// and the service already runs it, returns the service's current pinned image.
+/// Like [`resolve`], but for an update of `service`. If the service already runs the image, and the
+/// registry has failed or this client is not allowed to use it, returns the current pinned image.
 pub async fn resolve_for_update(
     client: &Client,
     service: &str,
     image: &str,
 ) -> Result<Option<PinnedImage>> {
-    let denied = match resolve(client, image).await {
-        Err(denied) => denied,
-        result => return result,
+    let frontend = Terminal::new(ProgressOutput::Quiet);
+    let lookup = match look_up(client, &frontend, image).await {
+        Ok(Lookup::Current(pinned)) => return Ok(Some(pinned)),
+        lookup => lookup.map_err(|error| client.convert_error(error)),
     };
 
-    let requested = ImageRef::parse(image)?;
     let spec = super::find(client, service).await?.spec;
-    if let Some(current) = spec.as_ref().and_then(PinnedImage::from_spec)
-        && let Ok(running) = ImageRef::parse(&current.reference)
-        && (running == requested || ImageRef { digest: None, ..running } == requested)
-    {
-        return Ok(Some(current));
+    let current = spec.as_ref().and_then(PinnedImage::from_spec);
+    let is_pinned = |current: &PinnedImage| current.reference.contains('@') || lookup.is_err();
+    let Some(current) = current.filter(|current| current.is_pin_of(image) && is_pinned(current))
+    else {
+        return Ok(lookup?.into_image());
+    };
+
+    if lookup.is_ok() {
+        output::diagnostic(format_args!("{}", kept_digest_warning(image)));
     }
-    Err(denied)
+    Ok(Some(current))
 }
 
 /// Prints Docker's warning for an image that could not be pinned.

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use swarm_throttle::Backoff;
 use tokio::fs;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -15,11 +14,9 @@ use super::partial_file::{PartialFile, WriteLock};
 use crate::blobs::MAX_BLOB_SIZE;
 use crate::error::{ImageError, IoContext, Result};
 use crate::manifest::Descriptor;
-use crate::registry::{BlobStream, Registry, retry};
+use crate::registry::retry::Retries;
+use crate::registry::{BlobStream, Registry};
 
-/// Delays between consecutive attempts without progress.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(2));
-const MAX_RETRIES: usize = 3;
 /// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from
 /// stalling a pull indefinitely.
 const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
@@ -51,32 +48,33 @@ impl Download<'_> {
             });
         }
 
-        let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
-        loop {
-            let initial_length = self.partial_length().await;
-            match self.attempt(on_bytes).await {
-                Ok(()) => return Ok(()),
-                // The partial file was corrupt or contained other content; restart the download.
-                Err(ImageError::DigestMismatch { .. }) if initial_length > 0 => {
-                    tracing::debug!(
-                        digest = self.blob.digest,
-                        "discarded partial download after digest mismatch"
-                    );
-                }
-                Err(error) if !is_transient(&error) => return Err(error),
-                Err(error) => {
-                    // Only attempts without progress count towards the limit.
-                    if self.partial_length().await > initial_length + MIN_PROGRESS_BYTES {
-                        backoff = BACKOFF.delays().take(MAX_RETRIES);
-                    }
+        let tolerance = self.registry.blob_outage_tolerance();
+        let mut retries = Retries::new(tolerance);
+        let mut longest = self.partial_length().await;
+        let mut has_restarted = false;
 
-                    let Some(delay) = retry::apply_retry_after(&error, backoff.next()) else {
-                        return Err(error);
-                    };
-                    tracing::debug!(digest = self.blob.digest, %error, "retrying download");
-                    tokio::time::sleep(delay).await;
+        loop {
+            let is_resumed = self.partial_length().await > 0;
+            let error = match self.attempt(on_bytes).await {
+                Ok(()) => return Ok(()),
+                // The partial file was corrupt or contained other content, and has been removed.
+                Err(ImageError::DigestMismatch { .. }) if is_resumed && !has_restarted => {
+                    has_restarted = true;
+                    longest = 0;
+                    continue;
                 }
+                Err(error @ ImageError::Registry { .. }) => error,
+                Err(error) if error.is_outage() => error,
+                Err(error) => return Err(error),
+            };
+
+            // Only attempts without progress count towards the limit.
+            let length = self.partial_length().await;
+            if length > longest + MIN_PROGRESS_BYTES {
+                longest = length;
+                retries = Retries::new(tolerance);
             }
+            retries.wait(error).await?;
         }
     }
 
@@ -130,7 +128,7 @@ impl Download<'_> {
             Err(error) => Err(error),
             Ok(()) => {
                 let reason = "connection closed before the download completed".to_owned();
-                Err(self.registry.error(reason))
+                Err(self.registry.busy_error(reason))
             }
         }
     }
@@ -149,7 +147,7 @@ impl Download<'_> {
         on_bytes(reported_length);
 
         while let Some(bytes) =
-            stream.next().await.map_err(|error| self.registry.error(error.to_string()))?
+            stream.next().await.map_err(|error| self.registry.transport_error(&error))?
         {
             length += bytes.len() as u64;
             if length > self.blob.size {
@@ -194,15 +192,4 @@ impl Download<'_> {
     fn error_context(&self) -> String {
         format!("store {}", self.subject())
     }
-}
-
-/// Returns whether the error is retryable.
-fn is_transient(error: &ImageError) -> bool {
-    matches!(
-        error,
-        ImageError::Busy { .. }
-            | ImageError::Registry { .. }
-            | ImageError::Timeout { .. }
-            | ImageError::Unreachable { .. }
-    )
 }

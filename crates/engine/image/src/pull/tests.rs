@@ -23,6 +23,8 @@ use crate::manifest::{
 use crate::tests::fixture::{RawTar, count_entries, temp_store};
 
 mod interruptions;
+mod public_registries;
+mod simulated_registry;
 
 /// An `htpasswd` entry for user "user" with password "pass".
 const HTPASSWD: &str = "user:$2y$05$tZGoHlaHBFyyAqQn7X97GujvGhxPKfpKEOAPaN72rBNhovkAuNxIW\n";
@@ -372,7 +374,7 @@ async fn limits_size_of_endless_responses() {
     let (_dir, images) = temp_store().await;
     for (head, expected) in [
         ("HTTP/1.1 200 OK\r\n", "exceeds the limit"),
-        ("HTTP/1.1 500 Oh\r\n", "status 500"),
+        ("HTTP/1.1 501 Oh\r\n", "status 501"),
         (
             "HTTP/1.1 307 Go\r\nlocation: /again\r\ncontent-length: 0\r\nconnection: close\r\n",
             "too many redirects",

@@ -16,6 +16,7 @@ use swarm_http_client::{Client, Error as HttpError, Follow, Identity, Options, T
 use swarm_reference::is_valid_host;
 use tokio::task::spawn_blocking;
 
+use super::credential_helper::CredentialHelper;
 use super::mirror::Mirror;
 use super::tls_error::TlsHints;
 use super::trusted::{TrustedRegistries, TrustedRegistry};
@@ -36,7 +37,10 @@ pub struct RegistryAccess {
     pub trusted: TrustedRegistries,
     /// Mirrors to try before the upstream registry.
     pub mirrors: Vec<Mirror>,
-    /// Whether to use this node's client certificates and cluster registry credentials.
+    /// Programs that supply this node's credentials for pulls.
+    pub credential_helpers: Vec<CredentialHelper>,
+    /// Whether to use this node's client certificates, credential helpers and cluster registry
+    /// credentials.
     pub use_node_credentials: bool,
 }
 
@@ -51,6 +55,7 @@ impl Default for RegistryAccess {
             certificate_dirs: Vec::new(),
             trusted: TrustedRegistries::default(),
             mirrors: Vec::new(),
+            credential_helpers: Vec::new(),
             use_node_credentials: true,
         }
     }
@@ -208,6 +213,12 @@ impl RegistryAccess {
             return None;
         }
         self.trusted.find(registry)?.auth
+    }
+
+    /// Returns the credential helper for a registry, if the request may use it.
+    pub(super) fn credential_helper(&self, registry: &str) -> Option<CredentialHelper> {
+        let helper = self.credential_helpers.iter().find(|helper| helper.registry == registry)?;
+        self.use_node_credentials.then(|| helper.clone())
     }
 
     /// Returns the troubleshooting hints for TLS failures on this route.

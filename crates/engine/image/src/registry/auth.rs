@@ -10,7 +10,8 @@ use swarm_http_client::header::{
 };
 use swarm_http_client::{Client, Error as HttpError, Request, Response, StatusCode, Url};
 
-use super::{READ_TIMEOUT, REQUEST_TIMEOUT_FACTOR};
+use super::{READ_TIMEOUT, REQUEST_TIMEOUT_FACTOR, response, retry};
+use crate::excerpt;
 
 /// Maximum size of a token response in bytes. Tokens are typically a few kilobytes.
 const MAX_TOKEN_RESPONSE_BYTES: u64 = 64 * 1024;
@@ -59,16 +60,16 @@ pub enum AuthError {
     #[error("registry does not accept identity tokens")]
     IdentityTokenNotAccepted,
     /// The token service does not issue anonymous tokens.
-    #[error("authentication required")]
-    AuthenticationRequired,
-    #[error("invalid username or password")]
-    InvalidCredentials,
+    #[error("authentication required{}", suffix(.explanation))]
+    AuthenticationRequired { explanation: Option<String> },
+    #[error("invalid username or password{}", suffix(.explanation))]
+    InvalidCredentials { explanation: Option<String> },
     #[error("registry sent no supported authentication challenge")]
     NoSupportedChallenge,
     #[error("invalid token service URL: {0}")]
     InvalidRealm(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("unexpected status {}", .0.as_u16())]
-    UnexpectedStatus(StatusCode),
+    #[error("unexpected status {}{}", .status.as_u16(), suffix(.explanation))]
+    UnexpectedStatus { status: StatusCode, explanation: Option<String> },
     #[error("token response exceeds {limit} bytes")]
     ResponseTooLarge { limit: u64 },
     #[error("token response does not contain a token")]
@@ -87,9 +88,22 @@ impl AuthError {
             self,
             Self::PasswordRequired
                 | Self::IdentityTokenNotAccepted
-                | Self::AuthenticationRequired
-                | Self::InvalidCredentials
+                | Self::AuthenticationRequired { .. }
+                | Self::InvalidCredentials { .. }
         )
+    }
+
+    /// Returns whether the token service is overloaded or has failed.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::UnexpectedStatus { status, .. } if retry::is_temporary(*status))
+    }
+}
+
+/// Formats a server's explanation for the end of a message, unless it is the generic one.
+fn suffix(explanation: &Option<String>) -> String {
+    match explanation.as_deref() {
+        None | Some("authentication required") => String::new(),
+        Some(text) => format!(": {}", excerpt(text)),
     }
 }
 
@@ -100,6 +114,9 @@ enum Challenge {
     Token {
         realm: String,
         service: String,
+        /// Scopes that the request needs, separated by spaces. A registry that maps names to other
+        /// repositories requires those instead of the one in the reference.
+        scopes: String,
     },
 }
 
@@ -111,12 +128,12 @@ pub async fn verify_credentials(
 ) -> Result<(), AuthError> {
     let response = send(http.get(url)).await?;
     if !response.is_challenge() {
-        return check_status(response).map(drop);
+        return check_status(response).await.map(drop);
     }
 
     let header = authorize(http, response.headers(), Some(auth), "").await?;
     let response = send(http.get(url).header(AUTHORIZATION, header)).await?;
-    check_status(response).map(drop)
+    check_status(response).await.map(drop)
 }
 
 /// Handles the challenge in the registry's response `headers`. Returns an `Authorization` header
@@ -127,15 +144,17 @@ pub async fn authorize(
     auth: Option<&RegistryAuth>,
     scope: &str,
 ) -> Result<HeaderValue, AuthError> {
-    let challenge = headers
-        .get_all(WWW_AUTHENTICATE)
-        .iter()
-        .find_map(|header| parse_challenge(header.to_str().ok()?))
+    let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
+    // As in Docker, a token is preferred if the registry offers both schemes.
+    let challenge = values
+        .flat_map(parse_challenges)
+        .min_by_key(|challenge| matches!(challenge, Challenge::Basic))
         .ok_or(AuthError::NoSupportedChallenge)?;
 
     let value = match challenge {
-        Challenge::Token { realm, service } => {
-            let response = request_token(http, auth, &realm, &service, scope).await?;
+        Challenge::Token { realm, service, scopes } => {
+            let scopes = merge_scopes(scope, &scopes);
+            let response = request_token(http, auth, &realm, &service, &scopes).await?;
             format!("Bearer {}", read_token(response).await?)
         }
         Challenge::Basic => match auth {
@@ -150,20 +169,36 @@ pub async fn authorize(
     Ok(header)
 }
 
-/// Parses the first supported challenge in a `WWW-Authenticate` header.
-fn parse_challenge(header: &str) -> Option<Challenge> {
-    for challenge in http_auth::parse_challenges(header).ok()? {
+/// Parses the supported challenges in a `WWW-Authenticate` header.
+fn parse_challenges(header: &str) -> Vec<Challenge> {
+    let mut supported = Vec::new();
+    for challenge in http_auth::parse_challenges(header).unwrap_or_default() {
         if challenge.scheme.eq_ignore_ascii_case("basic") {
-            return Some(Challenge::Basic);
-        }
-        if challenge.scheme.eq_ignore_ascii_case("bearer")
+            supported.push(Challenge::Basic);
+        } else if challenge.scheme.eq_ignore_ascii_case("bearer")
             && let Some(realm) = challenge_parameter(&challenge, "realm")
         {
             let service = challenge_parameter(&challenge, "service").unwrap_or_default();
-            return Some(Challenge::Token { realm, service });
+            let scopes = challenge_parameter(&challenge, "scope").unwrap_or_default();
+            supported.push(Challenge::Token { realm, service, scopes });
         }
     }
-    None
+    supported
+}
+
+/// Returns the client's scope, if any, and the challenge's scopes for other repositories. The
+/// challenge for the API's root can have a placeholder, which is ignored for a login.
+fn merge_scopes<'a>(own: &'a str, challenged: &'a str) -> Vec<&'a str> {
+    let Some((resource, _)) = own.rsplit_once(':') else { return Vec::new() };
+
+    let mut scopes = vec![own];
+    for scope in challenged.split_whitespace() {
+        let other = scope.rsplit_once(':').map_or("", |(other, _)| other);
+        if other.starts_with("repository:") && other != resource {
+            scopes.push(scope);
+        }
+    }
+    scopes
 }
 
 fn challenge_parameter(challenge: &http_auth::ChallengeRef<'_>, name: &str) -> Option<String> {
@@ -182,14 +217,20 @@ async fn request_token(
     auth: Option<&RegistryAuth>,
     realm: &str,
     service: &str,
-    scope: &str,
+    scopes: &[&str],
 ) -> Result<Response, AuthError> {
     let mut parameters = vec![("service", service), ("client_id", CLIENT_ID)];
-    if !scope.is_empty() {
-        parameters.push(("scope", scope));
-    }
+    let scope_list = scopes.join(" ");
     if let Some(RegistryAuth::Identity(token)) = auth {
         parameters.extend([("grant_type", "refresh_token"), ("refresh_token", token)]);
+        if !scopes.is_empty() {
+            parameters.push(("scope", &scope_list));
+        }
+    } else {
+        parameters.extend(scopes.iter().map(|scope| ("scope", *scope)));
+    }
+    if let Some(RegistryAuth::Basic { user, .. }) = auth {
+        parameters.push(("account", user));
     }
     let mut url = Url::parse_with_params(realm, &parameters)
         .map_err(|error| AuthError::InvalidRealm(error.into()))?;
@@ -210,9 +251,9 @@ async fn request_token(
         }
     };
 
-    match check_status(send(request).await?) {
-        Err(AuthError::InvalidCredentials) if auth.is_none() => {
-            Err(AuthError::AuthenticationRequired)
+    match check_status(send(request).await?).await {
+        Err(AuthError::InvalidCredentials { explanation }) if auth.is_none() => {
+            Err(AuthError::AuthenticationRequired { explanation })
         }
         result => result,
     }
@@ -223,12 +264,19 @@ async fn send(request: Request) -> Result<Response, AuthError> {
     response.map_err(AuthError::Transport)
 }
 
-fn check_status(response: Response) -> Result<Response, AuthError> {
-    match response.status() {
-        status if status.is_success() => Ok(response),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(AuthError::InvalidCredentials),
-        status => Err(AuthError::UnexpectedStatus(status)),
+async fn check_status(response: Response) -> Result<Response, AuthError> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
     }
+
+    let explanation = response::read_error(response).await.explanation;
+    Err(match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            AuthError::InvalidCredentials { explanation }
+        }
+        _ => AuthError::UnexpectedStatus { status, explanation },
+    })
 }
 
 async fn read_token(response: Response) -> Result<String, AuthError> {
@@ -238,6 +286,7 @@ async fn read_token(response: Response) -> Result<String, AuthError> {
     })?;
 
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    let token = json["access_token"].as_str().or(json["token"].as_str());
+    let tokens = [json["access_token"].as_str(), json["token"].as_str()];
+    let token = tokens.into_iter().flatten().find(|token| !token.is_empty());
     token.map(str::to_owned).ok_or(AuthError::MissingToken)
 }

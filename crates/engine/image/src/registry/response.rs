@@ -9,8 +9,15 @@ const MAX_ERROR_BYTES: u64 = 64 * 1024;
 pub struct RegistryError {
     /// OCI distribution error code, such as `MANIFEST_UNKNOWN`. Empty if absent.
     pub code: String,
-    /// Human-readable description.
-    pub description: String,
+    /// Human-readable description, if the server has sent one.
+    pub explanation: Option<String>,
+}
+
+impl RegistryError {
+    /// Returns the explanation, or a placeholder.
+    pub fn description(&self) -> &str {
+        self.explanation.as_deref().unwrap_or("no error details provided")
+    }
 }
 
 /// Parses the error from a non-success response.
@@ -19,14 +26,16 @@ pub async fn read_error(response: Response) -> RegistryError {
     let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let first = &document["errors"][0];
     let code = first["code"].as_str().unwrap_or_default().to_owned();
-    let message = first["message"].as_str().unwrap_or_default();
 
-    let description = if !message.is_empty() {
-        message.to_owned()
-    } else if !code.is_empty() {
-        code.clone()
-    } else {
-        "no error details provided".to_owned()
-    };
-    RegistryError { code, description }
+    // Token services use the other fields: that of Docker Hub, that of OAuth 2, and a common one.
+    let texts = [
+        &first["message"],
+        &first["code"],
+        &document["details"],
+        &document["error_description"],
+        &document["message"],
+    ];
+    let mut texts = texts.into_iter().filter_map(serde_json::Value::as_str);
+    let explanation = texts.find(|text| !text.is_empty()).map(str::to_owned);
+    RegistryError { code, explanation }
 }

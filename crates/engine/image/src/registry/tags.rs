@@ -1,12 +1,10 @@
 //! Lists and resolves the tags of a repository.
 
 use serde::Deserialize;
-use swarm_http_client::Method;
-use swarm_http_client::header::{ACCEPT, LINK};
+use swarm_http_client::header::LINK;
 use swarm_reference::ImageRef;
 
-use super::{MANIFEST_MEDIA_TYPES, Registry};
-use crate::digest;
+use super::Registry;
 use crate::error::{ImageError, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 
@@ -19,21 +17,12 @@ struct TagPage {
 }
 
 impl Registry {
-    /// Returns the digest of the reference's tag. Uses a HEAD request, which Docker Hub does not
-    /// count as a pull.
+    /// Returns the digest of the reference's tag, without downloading its manifest if possible.
     pub(crate) async fn tag_digest(&self) -> Result<String> {
-        let tag = self.reference.tag.as_deref().unwrap_or("latest");
-        let request = self.http.request(Method::HEAD, format!("{}/manifests/{tag}", self.url));
-        let request = request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "));
-        if let Ok(response) = self.send(request.timeout(self.request_timeout)).await
-            && let Some(header) = response.headers().get("docker-content-digest")
-            && let Ok(digest) = header.to_str()
-            && digest::hex_part(digest).is_ok()
-        {
-            return Ok(digest.to_owned());
+        if let Some(digest) = self.head_manifest().await? {
+            return Ok(digest);
         }
 
-        // The header is optional, and only the response to a GET request explains an error.
         let (_, digest) = self.fetch_manifest(None).await?;
         Ok(digest)
     }

@@ -31,6 +31,8 @@ impl Registry {
     ) -> Result<Self> {
         let mut registry = Self::for_pull(access, reference, auth, None).await?;
         registry.scope = format!("repository:{}:pull,push", reference.repository);
+        // A node's permission to pull a repository must not let its clients write to it.
+        registry.credential_helper = None;
 
         let route = access.resolve_route(&reference.registry, super::READ_TIMEOUT).await?;
         registry.http = route
