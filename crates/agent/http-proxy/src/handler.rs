@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, Guard};
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access_log::{AccessLog, Entry};
 use crate::body::Body;
 use crate::client::{ClientInfo, Scheme};
 use crate::metrics::{RouteCounters, RouteLabels, RouteMetrics};
-use crate::request::Normalizer;
+use crate::request::{Normalizer, path};
 use crate::request::host::format_authority;
 use crate::response;
 use crate::routing::{NoRoute, Query};
@@ -141,9 +141,11 @@ impl Handler {
             *response.status_mut() = StatusCode::NO_CONTENT;
             (peer.info, Action::respond(response))
         } else {
+            let unmerged = head.uri.path().contains("//").then(|| head.uri.clone());
             match peer.normalizer.normalize(&mut head, &snapshot.trusted_proxies) {
                 Ok((client, destination)) => {
-                    (client, select(&snapshot, peer, client, &destination.host.name, &head))
+                    let host = &destination.host.name;
+                    (client, select(&snapshot, peer, client, host, &mut head, unmerged))
                 }
                 Err(status) => (peer.info, Action::reject(status)),
             }
@@ -164,13 +166,15 @@ impl Handler {
     }
 }
 
-/// Decides how to serve a normalized request.
+/// Decides how to serve a normalized request. `unmerged` is its original URI, if that has repeated
+/// slashes.
 fn select(
     snapshot: &Snapshot,
     peer: &Peer,
     client: ClientInfo,
     host: &str,
-    head: &Parts,
+    head: &mut Parts,
+    unmerged: Option<Uri>,
 ) -> Action {
     let path = head.uri.path();
     if let Some(key_authorization) = snapshot.certificates.http_challenge(host, path) {
@@ -181,11 +185,18 @@ fn select(
     }
 
     let schemes = [peer.info.scheme, client.scheme];
-    let route = match snapshot.routes.find(Query { host, path, headers: &head.headers, schemes }) {
+    let query = Query { host, path, headers: &head.headers, schemes };
+    let route = match snapshot.routes.find(query) {
         Ok(route) => route.clone(),
         Err(NoRoute::NotFound) => return Action::reject(StatusCode::NOT_FOUND),
         Err(NoRoute::AmbiguousPath) => return Action::reject(StatusCode::BAD_REQUEST),
     };
+
+    if route.keeps_slashes
+        && let Some(uri) = unmerged.and_then(|uri| restore_slashes(snapshot, &route, query, &uri))
+    {
+        head.uri = uri;
+    }
 
     if route.redirects_to_https && client.scheme == Scheme::Http {
         let response = redirect_to_https(head, host, snapshot.https_port);
@@ -195,6 +206,26 @@ fn select(
     } else {
         Action::Forward(route)
     }
+}
+
+/// Returns the normalized form of `original` with its repeated slashes, if that has the same route.
+/// Otherwise `/admin//public` would reach a task's `/admin` through the route for `/admin/public`.
+fn restore_slashes(
+    snapshot: &Snapshot,
+    route: &Arc<Route>,
+    query: Query<'_>,
+    original: &Uri,
+) -> Option<Uri> {
+    let mut target = path::normalize_keeping_slashes(original.path())?;
+    let other = snapshot.routes.find(Query { path: &target, ..query }).ok()?;
+    if !Arc::ptr_eq(route, other) {
+        return None;
+    }
+
+    if let Some(query) = original.query() {
+        target.extend(["?", query]);
+    }
+    Uri::try_from(target).ok()
 }
 
 /// Returns whether a new TLS connection to `host` would not get the certificate of this one (RFC

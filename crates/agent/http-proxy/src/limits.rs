@@ -6,8 +6,8 @@ use rustix::process::{Resource, getrlimit};
 
 /// Maximum size of the request line and headers.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
-/// Maximum number of headers in a request. This is also hyper's limit for HTTP/1.1.
-pub const MAX_HEADERS: usize = 100;
+/// Maximum number of headers in a request or a response. This is nginx's limit for requests.
+pub const MAX_HEADERS: usize = 1000;
 /// Maximum number of concurrent requests on an HTTP/2 connection.
 pub const MAX_STREAMS_PER_CONNECTION: u32 = 128;
 

@@ -104,6 +104,7 @@ fn has_steps(spec: &HttpMiddleware) -> bool {
         response_timeout: spec.response_timeout,
         idle_timeout: spec.idle_timeout,
         sticky_cookie: spec.sticky_cookie.clone(),
+        keep_slashes: spec.keep_slashes,
         ..Default::default()
     };
     *spec != upstream_only

@@ -31,6 +31,7 @@ pub struct Route {
     pub service_name: Box<str>,
     pub redirects_to_https: bool,
     pub is_passthrough: bool,
+    pub keeps_slashes: bool,
     pub chain: Option<Arc<Chain>>,
     pub target: Target,
     /// The service of forward authentication.
@@ -118,6 +119,7 @@ impl Route {
             service_name: service.service_name.as_str().into(),
             redirects_to_https: route.scheme() == RouteScheme::Redirect,
             is_passthrough: route.protocol() == BackendProtocol::TlsPassthrough,
+            keeps_slashes: route.middleware.as_ref().is_some_and(|spec| spec.keep_slashes),
             chain,
             target: upstreams.target(&service.service_id, route),
             auth_target,

@@ -62,6 +62,7 @@ impl HttpRoute {
             ("forward-auth", middleware.forward_auth.is_some()),
             ("strip-prefix", !middleware.strip_prefixes.is_empty()),
             ("add-prefix", !middleware.add_prefix.is_empty()),
+            ("keep-slashes", middleware.keep_slashes),
             ("request-headers", !middleware.request_headers.is_empty()),
             ("response-headers", !middleware.response_headers.is_empty()),
             ("compress", middleware.compress),

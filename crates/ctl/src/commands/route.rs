@@ -27,7 +27,7 @@ Keys:
                 forward-auth-header, basic-auth-secret, basic-auth-user, basic-auth-realm,
                 basic-auth-remove-header, basic-auth-user-header
   Rewriting:    redirect, redirect-pattern, redirect-permanent, strip-prefix, add-prefix,
-                request-header, response-header, compress";
+                keep-slashes, request-header, response-header, compress";
 
 /// Subcommands of `swarmctl route`.
 #[derive(Subcommand, Debug)]

@@ -34,8 +34,8 @@ impl Rewrite {
             return None;
         }
 
-        let mut target =
-            [self.add_prefix.as_str(), if rest.is_empty() { "/" } else { rest }].concat();
+        // A route can keep repeated slashes, which must not end up at the start of the path.
+        let mut target = [self.add_prefix.as_str(), "/", rest.trim_start_matches('/')].concat();
         if let Some(query) = request.uri().query() {
             target.extend(["?", query]);
         }

@@ -28,6 +28,15 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, InvalidPath> {
     Ok(if normalized == path { Cow::Borrowed(path) } else { Cow::Owned(normalized) })
 }
 
+/// Like [`normalize`], but keeps repeated slashes. Those at the start are still merged, because a
+/// server could read `//a/admin` as a host and a path. Returns `None` for a path with dot segments,
+/// whose meaning depends on whether a server merges slashes first.
+pub fn normalize_keeping_slashes(path: &str) -> Option<String> {
+    let rest = normalize_escapes(path.trim_start_matches('/')).ok()?;
+    let has_dot_segment = rest.split('/').any(|segment| matches!(segment, "." | ".."));
+    (!has_dot_segment && !conceals_dot_segment(&rest)).then(|| format!("/{rest}"))
+}
+
 /// Returns whether `path` is certainly in normalized form.
 fn is_plain(path: &[u8]) -> bool {
     let mut follows_slash = false;

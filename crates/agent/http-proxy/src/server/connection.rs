@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::context::{ConnectionContext, ServerContext};
 use super::handshake::{self, Negotiated};
-use super::protocol;
+use super::{http1, http2};
 use super::socket::{ClientStream, Socket};
 use super::usage::Quota;
 use super::watchdog::{Verdict, Watchdog};
@@ -109,10 +109,10 @@ async fn serve(
 
     match negotiated {
         Ok(Negotiated::Http1(session)) => {
-            Box::pin(protocol::serve_http1(context, session, close)).await;
+            Box::pin(http1::serve(context, session, close)).await;
         }
         Ok(Negotiated::Http2(session)) => {
-            Box::pin(protocol::serve_http2(context, session, close)).await;
+            Box::pin(http2::serve(context, session, close)).await;
         }
         Ok(Negotiated::Passthrough(route, stream)) => {
             context.socket.update(|activity| activity.requests += 1);

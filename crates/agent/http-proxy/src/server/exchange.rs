@@ -12,7 +12,6 @@ use bytes::{Buf, Bytes};
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::{Body as _, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::context::ConnectionContext;
 use crate::body::{Body, BodyError};
@@ -38,7 +37,7 @@ impl HttpConnection {
     /// Responds to a request.
     pub async fn respond(
         self: Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<Body>,
     ) -> Result<Response<ResponseBody>, Infallible> {
         let server = &self.context.server;
         let is_http2 = request.version() == Version::HTTP_2;
@@ -46,12 +45,12 @@ impl HttpConnection {
 
         let (mut exchange, admission) = Exchange::start(self.context.clone());
         let mut response = match admission {
-            Ok(()) => server.handler.handle(&self.peer, request.map(Body::from)).await,
+            Ok(()) => server.handler.handle(&self.peer, request).await,
             Err(status) => server.handler.reject(status),
         };
         exchange.has_response = true;
 
-        // hyper omits the body only for HTTP/1.1.
+        // For HTTP/1.1, hyper omits the body.
         if is_http2 && is_head {
             *response.body_mut() = Body::empty();
         }
@@ -186,6 +185,13 @@ impl Buf for Chunk {
 pub struct ResponseBody {
     body: Body,
     exchange: Arc<Exchange>,
+}
+
+impl ResponseBody {
+    /// Returns a chunk without data, with which a stream can be ended.
+    pub fn empty_chunk(&self) -> Chunk {
+        Chunk { data: Bytes::new(), counted_bytes: 0, exchange: self.exchange.clone() }
+    }
 }
 
 impl http_body::Body for ResponseBody {

@@ -157,13 +157,13 @@ async fn client_that_stops_reading_releases_the_task() {
 async fn oversized_headers_are_rejected() {
     let (backend, proxy) = start(Limits::default()).await;
     let large = "a".repeat(MAX_HEADER_BYTES);
-    for headers in [format!("x: {}\r\n", large.repeat(8)), "x: y\r\n".repeat(101)] {
+    for headers in [format!("x: {}\r\n", large.repeat(8)), "x: y\r\n".repeat(1001)] {
         let response = proxy.send_raw(&format!("GET / HTTP/1.1\r\n{headers}\r\n")).await;
         assert!(response.starts_with("HTTP/1.1 431"), "{response}");
     }
     let mut client = Client::http2(proxy.connect().await).await;
     let mut request = get("a.test", "/");
-    for _ in 0..101 {
+    for _ in 0..1001 {
         request.headers_mut().append("x", HeaderValue::from_static("y"));
     }
     assert_eq!(client.send(request).await.status(), 431);

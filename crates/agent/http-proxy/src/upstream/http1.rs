@@ -10,10 +10,11 @@ use hyper::client::conn::http1::{Builder, Connection, Parts, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use super::socket::Liveness;
+use super::socket::{Liveness, TaskStream};
 use super::timeouts::Timer;
 use super::upload::Reader;
 use super::waker::ConnectionWaker;
+use crate::limits::MAX_HEADERS;
 
 /// Limit for the response headers, and for the buffered data in each direction.
 const MAX_BUFFER_BYTES: usize = 128 * 1024;
@@ -27,9 +28,9 @@ pub struct Http1 {
     /// Timer for the requests on this connection.
     pub timer: Timer,
     /// `None` once the connection no longer speaks HTTP.
-    connection: Option<Box<Connection<TokioIo<TcpStream>, Reader>>>,
+    connection: Option<Box<Connection<TokioIo<TaskStream>, Reader>>>,
     /// The socket and the buffered data after `connection` has ended.
-    parts: Option<Box<Parts<TokioIo<TcpStream>>>>,
+    parts: Option<Box<Parts<TokioIo<TaskStream>>>>,
     waker: ConnectionWaker,
 }
 
@@ -40,12 +41,17 @@ impl Http1 {
             .max_buf_size(MAX_BUFFER_BYTES)
             // Copying a small body is cheaper than `writev`.
             .writev(liveness == Liveness::AllowBackpressure)
-            // As in Traefik, because some applications compare header names case-sensitively.
+            .max_headers(MAX_HEADERS)
+            // Some applications compare header names case-sensitively. Names that an HTTP/1.1
+            // client has not sent are written as in Traefik.
+            .preserve_header_case(true)
             .title_case_headers(true)
             // A proxy must repair these responses (RFC 9112, sections 5.1 and 5.2).
             .allow_spaces_after_header_name_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(TokioIo::new(stream));
+            // Browsers skip a malformed header too.
+            .ignore_invalid_headers_in_responses(true)
+            .handshake(TokioIo::new(TaskStream(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         Ok(Self {
             sender,
@@ -96,7 +102,7 @@ impl Http1 {
         if self.connection.is_some() {
             return Poll::Pending;
         }
-        Poll::Ready(self.parts.take().map(|parts| (parts.io.into_inner(), parts.read_buf)))
+        Poll::Ready(self.parts.take().map(|parts| (parts.io.into_inner().0, parts.read_buf)))
     }
 
     fn drive(&mut self) {

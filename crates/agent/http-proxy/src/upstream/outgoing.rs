@@ -6,7 +6,7 @@ use http::header::{
 };
 use http::request::Parts;
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Uri, Version};
 use http_body::Body as _;
 use hyper::upgrade::OnUpgrade;
 
@@ -37,6 +37,8 @@ pub struct Outgoing {
     method: Method,
     uri: Uri,
     headers: HeaderMap,
+    /// hyper's record of the case of the header names, and its callback for interim responses.
+    extensions: Extensions,
 }
 
 impl Outgoing {
@@ -47,7 +49,7 @@ impl Outgoing {
             return Err(Error::InvalidRequest);
         }
 
-        let length = declare_length(&mut parts.headers, &body);
+        let length = declare_length(&parts.method, &mut parts.headers, &body);
         let upgrade = take_upgrade(&mut parts, length);
         let is_grpc = h2c && is_grpc(&parts.headers);
         let is_small = length.is_some_and(|length| length <= SMALL_BODY_BYTES);
@@ -66,8 +68,8 @@ impl Outgoing {
 
         // An HTTP/2 task can reject any request as unprocessed after its body was sent.
         let upload = Upload::new(body, parts.method.is_idempotent() || protocol == Protocol::Http2);
-        let Parts { method, uri, headers, .. } = parts;
-        Ok(Self { protocol, is_grpc, upload, upgrade, is_small, method, uri, headers })
+        let Parts { method, uri, headers, extensions, .. } = parts;
+        Ok(Self { protocol, is_grpc, upload, upgrade, is_small, method, uri, headers, extensions })
     }
 
     /// Returns the request for one attempt.
@@ -78,6 +80,8 @@ impl Outgoing {
         *request.headers_mut() = self.headers.clone();
         if self.protocol == Protocol::Http2 {
             *request.version_mut() = Version::HTTP_2;
+        } else {
+            *request.extensions_mut() = self.extensions.clone();
         }
         request
     }
@@ -106,10 +110,12 @@ impl Outgoing {
 }
 
 /// Makes `Content-Length` agree with the body, and returns the length if it is known.
-fn declare_length(headers: &mut HeaderMap, body: &Body) -> Option<u64> {
+fn declare_length(method: &Method, headers: &mut HeaderMap, body: &Body) -> Option<u64> {
     if body.is_end_stream() {
-        if let Some(length) = headers.get_mut(CONTENT_LENGTH) {
-            *length = HeaderValue::from_static("0");
+        // Some servers respond with status 411 if these methods have no length.
+        let expects_body = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
+        if expects_body || headers.contains_key(CONTENT_LENGTH) {
+            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         return Some(0);
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
+use hyper::ext::ReasonPhrase;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use swarm_api::{BackendProtocol, HttpRoute};
@@ -94,9 +95,7 @@ impl Target {
             return self.upgrade(response, outgoing, transport, lease);
         }
 
-        if response.headers().contains_key(TRANSFER_ENCODING) {
-            response.headers_mut().remove(CONTENT_LENGTH);
-        }
+        repair_length(response.headers_mut());
         let active = Active { transport, upload: outgoing.upload, lease };
         Ok(response.map(|body| download::body(body, active, timeouts.idle)))
     }
@@ -187,12 +186,33 @@ impl Target {
         tokio::spawn(run_upgraded(client, transport, lease, self.stream_timeouts.idle));
 
         let mut response = response.map(|_| Body::empty());
-        response.extensions_mut().clear();
+        response.extensions_mut().remove::<OnUpgrade>();
+        // Some WebSocket clients compare the whole status line.
+        response.extensions_mut().remove::<ReasonPhrase>();
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.remove(CONTENT_LENGTH);
         headers.remove(TRANSFER_ENCODING);
         Ok(response)
+    }
+}
+
+/// Leaves at most one length in a response (RFC 9112, section 6.3). hyper has verified that
+/// repeated lengths of a body are equal.
+fn repair_length(headers: &mut HeaderMap) {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+
+    let mut values = headers.get_all(CONTENT_LENGTH).iter();
+    let Some(first) = values.next().map(HeaderValue::as_bytes) else { return };
+    if values.next().is_none() && !first.contains(&b',') {
+        return;
+    }
+
+    let length = first.split(|byte| *byte == b',').next().unwrap_or_default();
+    if let Ok(length) = HeaderValue::from_bytes(length.trim_ascii()) {
+        headers.insert(CONTENT_LENGTH, length);
     }
 }
 

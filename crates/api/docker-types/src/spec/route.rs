@@ -53,6 +53,7 @@ objects! {
         idle_timeout: Option<Nanos> [omitempty],
         sticky_cookie: String [omitempty],
         disabled_reason: String [omitempty],
+        keep_slashes: bool [omitempty],
     }
 
     /// The rate limit per client and node.

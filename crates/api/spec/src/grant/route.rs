@@ -59,6 +59,7 @@ fn allow_middleware(middleware: &HttpMiddleware) {
         idle_timeout: _,
         sticky_cookie: _,
         disabled_reason: _,
+        keep_slashes: _,
     } = middleware;
 
     if let Some(HttpRateLimit { requests: _, period: _, burst: _ }) = rate_limit {}

@@ -19,7 +19,7 @@ const KEYS: &str = "expected host, path, path-match, header, port, protocol, sch
     certificate, certificate-secret, key-secret, allow, rate-limit, rate-limit-burst, \
     maintenance, redirect, redirect-pattern, redirect-permanent, basic-auth-secret, \
     basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header, \
-    forward-auth, forward-auth-header, strip-prefix, add-prefix, request-header, \
+    forward-auth, forward-auth-header, strip-prefix, add-prefix, keep-slashes, request-header, \
     response-header, compress, max-body, response-timeout, idle-timeout or sticky-cookie";
 const REPEATABLE_KEYS: &str = "header allow redirect redirect-pattern redirect-permanent \
     basic-auth-user forward-auth-header strip-prefix request-header response-header";
@@ -264,6 +264,7 @@ fn set_middleware(spec: &mut HttpMiddleware, key: &str, value: &str) -> Result<(
 
         "strip-prefix" => spec.strip_prefixes.push(text),
         "add-prefix" => spec.add_prefix = text,
+        "keep-slashes" => spec.keep_slashes = boolean(key, value)?,
         "request-header" => insert_header(&mut spec.request_headers, value)?,
         "response-header" => insert_header(&mut spec.response_headers, value)?,
         "compress" => spec.compress = boolean(key, value)?,

@@ -160,6 +160,7 @@ fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
         add_prefix: view.parse_or_default("add_prefix", View::string)?,
         request_headers: view.parse_or_default("request_headers", View::string_map)?,
         response_headers: view.parse_or_default("response_headers", View::string_map)?,
+        keep_slashes: view.parse_or_default("keep_slashes", View::boolean)?,
         compress: view.parse_or_default("compress", View::boolean)?,
         max_body_bytes: view.parse_or_default("max_body", View::size)?.unsigned_abs(),
         response_timeout: view.parse_optional("response_timeout", View::duration)?,

@@ -119,6 +119,10 @@ pub(super) const KEYS: &[Key] = &[
         "services.*.x-http.[].response_headers",
         "headers to set; an empty value removes the header",
     ),
+    supported_with_note(
+        "services.*.x-http.[].keep_slashes",
+        "forwards repeated slashes in a path instead of merging them",
+    ),
     supported_with_note("services.*.x-http.[].compress", "compresses responses"),
     supported_with_note(
         "services.*.x-http.[].max_body",

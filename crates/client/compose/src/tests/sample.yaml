@@ -164,6 +164,7 @@ services:
         response_timeout: 1s
         idle_timeout: 1s
         sticky_cookie: c
+        keep_slashes: true
       - host: b.test
         maintenance: {enabled: false}
         basic_auth: {users: ["a:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="]}

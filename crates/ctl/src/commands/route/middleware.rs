@@ -81,6 +81,7 @@ impl Options {
             self.add_header("response-header", name, value, is_cookie);
         }
 
+        self.add_flag("keep-slashes", middleware.keep_slashes);
         self.add_flag("compress", middleware.compress);
         if middleware.max_body_bytes > 0 {
             self.add("max-body", &size::format_binary(middleware.max_body_bytes));
