@@ -39,6 +39,7 @@ mod events;
 mod execs;
 mod fields;
 mod hijack;
+mod legacy_fields;
 mod list;
 mod listener;
 mod logs;

@@ -1,5 +1,5 @@
 //! API version negotiation. A request may specify a version in its path, as in `/v1.44/version`.
-//! All responses use the schema of [`MAX_VERSION`], which older clients can also parse.
+//! Handlers apply the changes of each version in which Docker has removed or renamed a field.
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -11,14 +11,19 @@ use tower::ServiceExt;
 
 use crate::error::Error;
 
-/// Maximum supported API version. Later versions remove fields that current tools still use.
-pub const MAX_VERSION: Version = Version { major: 1, minor: 51 };
+/// Maximum supported API version.
+pub const MAX_VERSION: Version = Version { major: 1, minor: 54 };
+/// The first version of Docker Engine 29, which removes many deprecated fields.
+pub const DOCKER_29: Version = Version { major: 1, minor: 52 };
+/// Version of a request that names none. Such a client cannot negotiate, so it keeps the fields that
+/// [`DOCKER_29`] removes.
+const DEFAULT_VERSION: Version = Version { major: 1, minor: 51 };
 /// Minimum supported API version. Some tools request it regardless of the daemon's version.
 pub const MIN_VERSION: Version = Version { major: 1, minor: 24 };
 
 /// Docker Engine release that corresponds to this API version. Tools compare it with their minimum
 /// supported release.
-const ENGINE_VERSION: &str = "28.5.2";
+const ENGINE_VERSION: &str = "29.5.2";
 
 /// Maximum size in bytes of a plain-text error body.
 const MAX_ERROR_SIZE: usize = 4096;
@@ -145,9 +150,9 @@ fn strip_version(request: &mut Request) -> Result<(), Error> {
     Ok(())
 }
 
-/// Splits a path into its version and the remainder. The version defaults to [`MAX_VERSION`].
+/// Splits a path into its version and the remainder. The default is [`DEFAULT_VERSION`].
 fn split_version(path: &str) -> (Version, &str) {
-    parse_version_prefix(path).unwrap_or((MAX_VERSION, path))
+    parse_version_prefix(path).unwrap_or((DEFAULT_VERSION, path))
 }
 
 /// Splits `/v1.44/info` into the version and `/info`.
@@ -169,7 +174,7 @@ mod tests {
             (Version { major: 1, minor: 41 }, "/services/a")
         );
         for path in ["/services", "/volumes/v1", "/v1/x", "/v1.x/y", "/"] {
-            assert_eq!(split_version(path), (MAX_VERSION, path));
+            assert_eq!(split_version(path), (DEFAULT_VERSION, path));
         }
     }
 
@@ -187,8 +192,8 @@ mod tests {
             strip_version(&mut request).unwrap_err().message
         };
         assert!(
-            error_for("/v1.52/info")
-                .contains("1.52 is too new. Maximum supported API version is 1.51")
+            error_for("/v1.55/info")
+                .contains("1.55 is too new. Maximum supported API version is 1.54")
         );
         assert!(
             error_for("/v1.23/info")

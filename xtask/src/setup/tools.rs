@@ -84,6 +84,7 @@ const TOOLS: &[Tool] = &[
     tree("cosign2", &[Debian("trixie", &["cosign"])]),
     files("cosign3", &[Conda(&["cosign=3.0.4=0"])], &[("bin/cosign", "cosign3/usr/bin/cosign")]),
     files("docker", &[Conda(&["docker-cli=28.3.1=0"])], &[("bin/docker", "docker")]),
+    files("docker-new", &[Conda(&["docker-cli=29.5.2=0"])], &[("bin/docker", "docker-new")]),
     // setuptools builds the dependencies that have no wheel, and provides `distutils`.
     tree(
         "docker-compose",

@@ -116,8 +116,8 @@ impl ServiceResponse {
 pub fn service(service: &api::Service, networks: &Networks) -> Service {
     Service {
         header: Header::new(&service.id, service.meta.as_ref()),
-        spec: Mirror::from_api(&service.spec),
-        previous_spec: Mirror::from_api(&service.previous_spec),
+        spec: service.spec.as_ref().map(response_spec),
+        previous_spec: service.previous_spec.as_ref().map(response_spec),
         endpoint: service.endpoint.as_ref().map(|api| endpoint(api, networks)).unwrap_or_default(),
         update_status: service.update_status.as_ref().map(update_status),
         job_status: service.job_status.as_ref().map(job_status),
@@ -191,4 +191,12 @@ fn update_status(status: &api::UpdateStatus) -> UpdateStatus {
         completed_at: rfc3339(status.completed_at.as_ref()),
         message: status.message.clone(),
     }
+}
+
+fn response_spec(spec: &api::ServiceSpec) -> ServiceSpec {
+    let mut spec = ServiceSpec::from_api(spec);
+    if let Some(task) = &mut spec.task_template {
+        task.copy_swap_to_resources();
+    }
+    spec
 }

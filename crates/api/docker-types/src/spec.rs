@@ -7,6 +7,7 @@ mod extensions;
 pub mod mount;
 pub mod privileges;
 pub mod route;
+mod swap;
 pub mod task;
 
 use swarm_api::service_spec::Mode;
@@ -207,6 +208,7 @@ impl Mirror for ServiceSpec {
             return Err(DecodeError::Invalid("mismatched Runtime and *Spec fields".into()));
         };
         container.check_references()?;
+        task.move_swap_to_cgroup()?;
 
         let legacy_networks = task.networks.is_empty() && !self.networks.is_empty();
         if legacy_networks {

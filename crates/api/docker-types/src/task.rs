@@ -68,7 +68,9 @@ pub fn task(task: &api::Task, networks: &Networks) -> Task {
     let spec = task.spec.as_deref().map(|spec| {
         let mut spec = spec.clone();
         spec.omit_defaults(is_job);
-        TaskSpec::from_api(&spec)
+        let mut spec = TaskSpec::from_api(&spec);
+        spec.copy_swap_to_resources();
+        spec
     });
 
     Task {

@@ -30,7 +30,7 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::Response;
 use futures::{StreamExt, future};
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_docker_types::container::{ContainerSummary, EndpointSettings, MountPoint};
@@ -42,6 +42,7 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::list;
 use crate::logs::{LogFormat, LogQuery, details_prefix};
+use crate::legacy_fields;
 use crate::query::Query;
 use crate::redact;
 use crate::route::Path;
@@ -307,7 +308,7 @@ pub async fn inspect(
             response.size_root_fs = Some(size.total());
         }
 
-        Json(response).into_response()
+        legacy_fields::container(&response, version)
     };
 
     let response = tokio::task::spawn_blocking(respond).await;

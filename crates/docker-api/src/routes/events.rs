@@ -4,8 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use axum::Extension;
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, future, stream};
 use swarm_api::time::unix_nanos;
@@ -20,6 +22,14 @@ use crate::events::Event;
 use crate::list::json_line;
 use crate::query::Query;
 use crate::redact;
+use crate::version::{DOCKER_29, Version};
+
+/// Formats of the stream. They differ only in that of RFC 7464, which starts each event with
+/// [`RECORD_SEPARATOR`].
+const NDJSON: &str = "application/x-ndjson";
+const JSON_LINES: &str = "application/jsonl";
+const JSON_SEQUENCE: &str = "application/json-seq";
+const RECORD_SEPARATOR: &[u8] = b"\x1e";
 
 /// Event filters that Docker supports. Most are object types and match the object's ID or name.
 const FILTERS: &[&str] = &[
@@ -43,7 +53,12 @@ const PREFIX_FILTERS: &[&str] =
     &["config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"];
 
 /// `GET /events`
-pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
+pub async fn events(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+    headers: HeaderMap,
+    query: Query,
+) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
     let since = query.time("since")?;
     let until = query.time("until")?;
@@ -79,9 +94,38 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
         future::ready(is_in_range && matches_filters(event, &filters))
     });
 
-    let lines = events.map(|event| json_line(&event.to_message(), "\n"));
+    let content_type = negotiate_content_type(version, &headers);
+    let lines = events.map(move |event| {
+        let mut message = event.to_message();
+        if version >= DOCKER_29 {
+            message.status.clear();
+            message.id.clear();
+            message.from.clear();
+        }
+
+        let line = json_line(&message, "\n");
+        if content_type == JSON_SEQUENCE { [RECORD_SEPARATOR, &line[..]].concat().into() } else { line }
+    });
     let history = [(swarm_docker_types::event::COMPLETE_SINCE_HEADER, complete_since.to_string())];
-    Ok(([(CONTENT_TYPE, "application/json")], history, api.stream_body(lines)).into_response())
+    Ok(([(CONTENT_TYPE, content_type)], history, api.stream_body(lines)).into_response())
+}
+
+/// Returns the first format in the `Accept` header that the version has.
+fn negotiate_content_type(version: Version, headers: &HeaderMap) -> &'static str {
+    if version < DOCKER_29 {
+        return "application/json";
+    }
+
+    let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    for accepted in values.flat_map(|value| value.split([',', ';'])) {
+        match accepted.trim() {
+            JSON_SEQUENCE => return JSON_SEQUENCE,
+            JSON_LINES if version >= Version::new(1, 53) => return JSON_LINES,
+            NDJSON => break,
+            _ => {}
+        }
+    }
+    NDJSON
 }
 
 /// Streams live events. As in Docker, a slow client misses events but remains connected.

@@ -28,7 +28,7 @@ use crate::events::Event;
 use crate::query::Query;
 use crate::route::Path;
 use crate::version::Version;
-use crate::{redact, registry_auth};
+use crate::{legacy_fields, redact, registry_auth};
 
 pub use inspect::healthcheck;
 pub use list::summary;
@@ -58,7 +58,7 @@ pub async fn inspect(
     if api.is_restricted() {
         redact::image_inspect(&mut response);
     }
-    Ok(Json(response).into_response())
+    Ok(legacy_fields::image(&response, version))
 }
 
 /// `GET /images/{name}/history`

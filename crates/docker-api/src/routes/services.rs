@@ -29,7 +29,7 @@ use crate::logs::{self, LogQuery};
 use crate::query::Query;
 use crate::registry_auth;
 use crate::route::Path;
-use crate::version::Version;
+use crate::version::{DOCKER_29, Version};
 
 /// Maximum number of services to request by ID. If more have changed, all services are requested,
 /// because the managers scan every service for each ID.
@@ -184,6 +184,7 @@ pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) ->
 /// `POST /services/{id}/update`
 pub async fn update(
     State(api): State<Api>,
+    Extension(api_version): Extension<Version>,
     Path(id): Path<String>,
     query: Query,
     headers: HeaderMap,
@@ -224,7 +225,7 @@ pub async fn update(
         let mut spec: spec::ServiceSpec = body.decode()?;
         resolve_network_names(&api, &mut spec, stored.spec.as_ref()).await?;
         let stored = stored.spec.unwrap_or_default();
-        spec.inherit_extensions(Mirror::from_api(&stored));
+        spec.inherit_extensions(inheritable(&stored, api_version));
 
         let mut spec = spec.into_api()?;
         let auth = registry_auth::for_image(&headers, image(&spec))?;
@@ -236,6 +237,15 @@ pub async fn update(
     let mut warnings = call!(api, update_service, request)?.warnings;
     warnings.extend(image_warning);
     Ok(Json(ServiceResponse::new(String::new(), warnings)))
+}
+
+/// Returns the stored spec without the settings that a client of this version always sends back.
+fn inheritable(stored: &ServiceSpec, version: Version) -> spec::ServiceSpec {
+    let mut stored = spec::ServiceSpec::from_api(stored);
+    if let Some(task) = stored.task_template.as_mut().filter(|_| version >= DOCKER_29) {
+        task.forget_swap();
+    }
+    stored
 }
 
 /// Replaces network names with IDs if the stored attachments have extension fields, which are

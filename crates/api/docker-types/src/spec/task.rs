@@ -31,9 +31,9 @@ objects! {
         limits: Option<Resources> [omitempty],
         reservations: Option<Resources> [omitempty],
     } + {
-        // These fields were added in Docker API 1.52, which is newer than the supported version.
-        swap_bytes: Unsupported [omitempty],
-        memory_swappiness: Unsupported [omitempty],
+        // Since API 1.52. The cluster stores them with the container's other cgroup settings.
+        swap_bytes: Option<i64> [omitempty],
+        memory_swappiness: Option<i64> [omitempty],
     }
 
     /// Amounts of resources.

@@ -92,7 +92,6 @@ fn legacy_networks_field_round_trips() {
 fn unsupported_field_error_contains_full_path() {
     for (pointer, value) in [
         ("/TaskTemplate/PluginSpec", json!({"Name": "x"})),
-        ("/TaskTemplate/Resources/SwapBytes", json!(5)),
         ("/TaskTemplate/ContainerSpec/Privileges/CredentialSpec", json!({"File": "x"})),
         ("/TaskTemplate/ContainerSpec/Privileges/SELinuxContext/Type", json!("x")),
         ("/TaskTemplate/ContainerSpec/Configs/0/Runtime", json!({})),

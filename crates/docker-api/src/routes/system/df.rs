@@ -1,7 +1,10 @@
 //! `/system/df`: disk usage of images, containers and volumes on this node.
 
+mod summary;
+
+use axum::Extension;
 use axum::extract::State;
-use axum::response::Json;
+use axum::response::{IntoResponse, Json, Response};
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::system::DiskUsage;
 use swarm_docker_types::volume::{Volume, VolumeUsage};
@@ -10,11 +13,17 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::routes::{build, containers, images, volumes};
+use crate::version::{DOCKER_29, Version};
+use summary::Summaries;
 
 /// Valid values of the `type` parameter.
 const TYPES: &[&str] = &["build-cache", "container", "image", "volume"];
 
-pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>> {
+pub async fn df(
+    State(api): State<Api>,
+    Extension(version): Extension<Version>,
+    query: Query,
+) -> Result<Response> {
     let requested = query.get_all("type");
     if let Some(unknown) = requested.iter().find(|kind| !TYPES.contains(kind)) {
         let allowed = TYPES.join(", ");
@@ -38,7 +47,15 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>>
         usage.build_cache = Some(build::cache_usage(&api).await?);
     }
 
-    Ok(Json(usage))
+    if version < DOCKER_29 {
+        return Ok(Json(usage).into_response());
+    }
+
+    // One version has both forms, unless the new one has the lists too.
+    let is_verbose = query.flag("verbose");
+    let mut summaries = Summaries::new(&usage, is_verbose);
+    summaries.legacy = (version == DOCKER_29 && !is_verbose).then_some(&usage);
+    Ok(Json(summaries).into_response())
 }
 
 /// Returns the total size of all images and the list of images with their shared sizes.
