@@ -70,12 +70,15 @@ pub async fn cancel(State(api): State<Api>, query: Query) -> Result<()> {
 
 /// Prunes build cache entries that were not used recently or are not referenced by an image.
 pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPruneReport>> {
-    let filters = query.filters(&["id", "until"])?;
+    // As in Docker, labels are ignored. `docker system prune` sends them for every type of object.
+    let filters = query.filters(&["id", "label", "label!", "type", "until"])?;
     let until = filters.until()?;
     let policy = PrunePolicy {
         include_shared: query.flag("all"),
         until: until.map(|nanos| u64::try_from(nanos / 1_000_000_000).unwrap_or(0)),
         id_prefixes: filters.values("id").to_vec(),
+        types: filters.values("type").to_vec(),
+        excluded_types: Vec::new(),
         keep_bytes: parse_keep_storage(&query)?,
     };
 
@@ -103,8 +106,8 @@ fn parse_keep_storage(query: &Query) -> Result<Option<u64>> {
 pub async fn cache_usage(api: &Api) -> Result<Vec<BuildCacheRecord>> {
     let entries = api.builder().cache_records().await.map_err(to_api_error)?;
     let records = entries.into_iter().map(|usage| BuildCacheRecord {
+        kind: usage.type_name().to_owned(),
         id: usage.id,
-        kind: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
         // The description contains the step's command line and build arguments.
         description: if api.is_restricted() { String::new() } else { usage.description },
         in_use: false,

@@ -94,7 +94,7 @@ pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result
         // `docker inspect` looks up arbitrary names, and continues with the next object type only
         // after a 404.
         Err(EngineError::VolumeNotFound(_) | EngineError::InvalidVolume { .. }) => {
-            Err(Error::not_found(format!("volume {name} not found")))
+            Err(Error::not_found(format!("get {name}: no such volume")))
         }
         result => Ok(Json(to_response(&api, result?))),
     }

@@ -33,6 +33,13 @@ pub struct CacheRecord {
     pub usage_count: u64,
 }
 
+impl CacheRecord {
+    /// Returns BuildKit's name for the type of the record.
+    pub fn type_name(&self) -> &'static str {
+        if self.is_cache_mount { "exec.cachemount" } else { "regular" }
+    }
+}
+
 /// Selects the records that a prune removes. The default selects all records that no image shares.
 #[derive(Debug, Clone, Default)]
 pub struct PrunePolicy {
@@ -42,6 +49,11 @@ pub struct PrunePolicy {
     pub until: Option<u64>,
     /// Restricts the prune to the records with one of these ID prefixes, unless empty.
     pub id_prefixes: Vec<String>,
+    /// Restricts the prune to the records with one of these [types](CacheRecord::type_name), unless
+    /// empty.
+    pub types: Vec<String>,
+    /// Keeps the records with these types.
+    pub excluded_types: Vec<String>,
     /// Stops when the unshared records total at most this many bytes. The least recently used are
     /// removed first.
     pub keep_bytes: Option<u64>,
@@ -50,7 +62,11 @@ pub struct PrunePolicy {
 impl PrunePolicy {
     /// Returns whether a record passes the filters.
     pub fn matches(&self, record: &CacheRecord) -> bool {
+        let is_listed = |types: &[String]| types.iter().any(|name| name == record.type_name());
+
         (self.include_shared || !record.is_shared)
+            && (self.types.is_empty() || is_listed(&self.types))
+            && !is_listed(&self.excluded_types)
             && self.until.is_none_or(|until| record.last_used <= until)
             && (self.id_prefixes.is_empty()
                 || self.id_prefixes.iter().any(|prefix| record.id.starts_with(prefix)))

@@ -19,8 +19,7 @@ pub fn list<'a>(
 ) -> BoxFuture<'a, Result<Vec<UsageRecord>>> {
     // Boxed, because the caller uses `#[async_trait]` (ADR 104).
     Box::pin(async move {
-        let id_prefixes = id_prefixes(filters)?;
-        let policy = PrunePolicy { id_prefixes, include_shared: true, ..PrunePolicy::default() };
+        let policy = PrunePolicy { include_shared: true, ..parse_filters(filters)? };
         let records = service.builder.cache_records().await?;
         Ok(records.into_iter().filter(|usage| policy.matches(usage)).map(to_record).collect())
     })
@@ -39,8 +38,8 @@ pub fn prune<'a>(
         let policy = PrunePolicy {
             include_shared: request.all,
             until: Some(now.saturating_sub(min_age_secs)),
-            id_prefixes: id_prefixes(&request.filter)?,
             keep_bytes: u64::try_from(max_size).ok().filter(|size| *size > 0),
+            ..parse_filters(&request.filter)?
         };
 
         let before = service.builder.cache_records().await?;
@@ -50,20 +49,27 @@ pub fn prune<'a>(
     })
 }
 
-/// Returns the ID prefixes specified by `filters`.
-fn id_prefixes(filters: &[String]) -> Result<Vec<String>> {
-    let mut prefixes = Vec::new();
-    for filter in filters.iter().filter(|filter| !filter.is_empty()) {
-        let Some(comparison) = filter.strip_prefix("id") else {
-            return Err(BuildkitError::Unsupported(format!("filter {filter}")));
+/// Parses conditions such as `id~=abc` and `type!=regular`, which commas separate.
+fn parse_filters(filters: &[String]) -> Result<PrunePolicy> {
+    let mut policy = PrunePolicy::default();
+    let conditions = filters.iter().flat_map(|filter| filter.split(','));
+
+    for condition in conditions.filter(|condition| !condition.is_empty()) {
+        let (field, value) = condition.split_once('=').unwrap_or((condition, ""));
+        let values = match field {
+            "id" | "id~" => &mut policy.id_prefixes,
+            "type" => &mut policy.types,
+            "type!" => &mut policy.excluded_types,
+            _ => return Err(BuildkitError::Unsupported(format!("filter {condition}"))),
         };
-        prefixes.push(comparison.trim_start_matches(['=', '~', '^']).to_owned());
+        values.push(value.trim_start_matches(['=', '^']).trim_matches('"').to_owned());
     }
-    Ok(prefixes)
+    Ok(policy)
 }
 
 fn to_record(usage: CacheRecord) -> UsageRecord {
     UsageRecord {
+        record_type: usage.type_name().to_owned(),
         id: usage.id,
         mutable: usage.is_cache_mount,
         size: saturating_i64(usage.size),
@@ -71,7 +77,6 @@ fn to_record(usage: CacheRecord) -> UsageRecord {
         last_used_at: Some(Timestamp { seconds: saturating_i64(usage.last_used), nanos: 0 }),
         usage_count: saturating_i64(usage.usage_count),
         description: usage.description,
-        record_type: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
         shared: usage.is_shared,
         ..UsageRecord::default()
     }
