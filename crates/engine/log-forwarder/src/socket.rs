@@ -1,7 +1,7 @@
 //! Stream and datagram connections to log receivers.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use swarm_spec::log_driver::destination::Address;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, UnixStream, lookup_host};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::error::DeliveryError;
@@ -25,6 +25,10 @@ const SYSLOG_SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for an ICMP error after the last datagram.
 const ICMP_TIMEOUT: Duration = Duration::from_millis(200);
+/// Minimum time between two lookups of the name of a UDP receiver.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum time for which such a lookup delays the logs.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of an acknowledgment in bytes.
 const MAX_ACKNOWLEDGMENT_SIZE: usize = 1024;
 
@@ -36,14 +40,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// A connection to a receiver.
 pub enum Socket {
     Stream(Box<dyn Stream>),
-    Udp(UdpSocket),
+    Udp(UdpReceiver),
     Unixgram(UnixDatagram),
 }
 
 impl Socket {
     pub async fn connect(address: &Address) -> Result<Self, DeliveryError> {
         Ok(match address {
-            Address::Udp(host, port) => Self::Udp(connect_udp(host, *port).await?),
+            Address::Udp(host, port) => Self::Udp(UdpReceiver::connect(host, *port).await?),
             Address::Tcp(host, port) => Self::Stream(Box::new(connect_tcp(host, *port).await?)),
             Address::Tls(host, port, settings) => {
                 let stream = connect_tcp(host, *port).await?;
@@ -87,9 +91,10 @@ impl Socket {
                     read_acknowledgment(stream, expected.as_bytes()).await?;
                 }
             }
-            Self::Udp(socket) => {
+            Self::Udp(receiver) => {
+                receiver.follow_name().await;
                 for message in payload.messages() {
-                    socket.send(message).await?;
+                    receiver.socket.send(message).await?;
                 }
             }
             Self::Unixgram(socket) => {
@@ -113,7 +118,7 @@ impl Socket {
                     Err(error) => return error.into(),
                 }
             },
-            Self::Udp(socket) => {
+            Self::Udp(UdpReceiver { socket, .. }) => {
                 // An ICMP error becomes the socket's pending error. Without one, keep waiting.
                 let take_error =
                     || socket.take_error()?.ok_or_else(|| ErrorKind::WouldBlock.into());
@@ -147,9 +152,43 @@ async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     stream.set_nodelay(true).map(|()| stream)
 }
 
-async fn connect_udp(host: &str, port: u16) -> io::Result<UdpSocket> {
+/// A UDP socket that follows the name of its receiver. Nothing else would show that the receiver has
+/// moved, because the old address need not answer.
+pub struct UdpReceiver {
+    socket: UdpSocket,
+    host: String,
+    port: u16,
+    resolved_at: Instant,
+}
+
+impl UdpReceiver {
+    async fn connect(host: &str, port: u16) -> io::Result<Self> {
+        let socket = connect_udp(lookup_host((host, port)).await?.collect()).await?;
+        Ok(Self { socket, host: host.to_owned(), port, resolved_at: Instant::now() })
+    }
+
+    /// Moves to another address if the name no longer has the current one. If the lookup fails, the
+    /// current address is the best guess.
+    async fn follow_name(&mut self) {
+        if self.resolved_at.elapsed() < RESOLVE_INTERVAL {
+            return;
+        }
+        self.resolved_at = Instant::now();
+
+        let lookup = lookup_host((self.host.clone(), self.port));
+        let Ok(Ok(addresses)) = timeout(RESOLVE_TIMEOUT, lookup).await else { return };
+        let addresses: Vec<SocketAddr> = addresses.collect();
+
+        let is_current = self.socket.peer_addr().is_ok_and(|peer| addresses.contains(&peer));
+        if !is_current && let Ok(socket) = connect_udp(addresses).await {
+            self.socket = socket;
+        }
+    }
+}
+
+async fn connect_udp(addresses: Vec<SocketAddr>) -> io::Result<UdpSocket> {
     // Prefer IPv4, as Docker does. Connecting does not show which address has a listener.
-    let address = lookup_host((host, port)).await?.min_by_key(|address| address.is_ipv6());
+    let address = addresses.into_iter().min_by_key(SocketAddr::is_ipv6);
     let address = address.ok_or(ErrorKind::AddrNotAvailable)?;
 
     let local: IpAddr =
@@ -171,4 +210,23 @@ async fn read_acknowledgment(stream: &mut Box<dyn Stream>, expected: &[u8]) -> i
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn udp_socket_follows_the_name_of_its_receiver() {
+        let mut receiver = UdpReceiver::connect("127.0.0.2", 12201).await.unwrap();
+        let peer = |receiver: &UdpReceiver| receiver.socket.peer_addr().unwrap().to_string();
+
+        // The name now has another address.
+        receiver.host = "127.0.0.3".to_owned();
+        receiver.resolved_at -= RESOLVE_INTERVAL;
+        assert_eq!(peer(&receiver), "127.0.0.2:12201");
+
+        receiver.follow_name().await;
+        assert_eq!(peer(&receiver), "127.0.0.3:12201");
+    }
 }
