@@ -83,9 +83,15 @@ impl<'a> Pipeline<'a> {
                 prebuilt.push(service.spec.get_or_insert_default());
             }
         }
-        let mut unpinned =
-            pin::pin_images(self.client, self.frontend, prebuilt, &existing, self.resolve_image, &mut warnings)
-                .await?;
+        let mut unpinned = pin::pin_images(
+            self.client,
+            self.frontend,
+            prebuilt,
+            &existing,
+            self.resolve_image,
+            &mut warnings,
+        )
+        .await?;
         unpinned.extend(self.pin_mounts(stack, &built_names, &existing).await?);
 
         Ok(Prepared { request, unpinned, warnings })

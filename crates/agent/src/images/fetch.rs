@@ -14,8 +14,8 @@ use swarm_api::{
 };
 use swarm_ca::Credentials;
 use swarm_image::{Image, ImageError, ImageStore, PullOptions, Restriction};
-use swarm_rpc::{FindImageRequest, FindImageResponse};
 use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::{FindImageRequest, FindImageResponse};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 

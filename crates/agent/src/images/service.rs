@@ -15,9 +15,9 @@ use swarm_reference::ImageRef;
 use swarm_rpc::images_server::Images;
 use swarm_rpc::{
     CheckRegistryAuthRequest, CheckRegistryAuthResponse, CopyImageRequest, CopyImageResponse,
-    CreateManifestListRequest, CreateManifestListResponse, ErrorReason, GetManifestRequest,
-    FindImageResponse, GetManifestResponse, ManifestListEntry, ResolveImageRequest, ResolveImageResponse,
-    ScanImageRequest, ScanImageResponse,
+    CreateManifestListRequest, CreateManifestListResponse, ErrorReason, FindImageResponse,
+    GetManifestRequest, GetManifestResponse, ManifestListEntry, ResolveImageRequest,
+    ResolveImageResponse, ScanImageRequest, ScanImageResponse,
 };
 use tokio::sync::watch;
 use tonic::{Code, Extensions, Request, Response, Status};

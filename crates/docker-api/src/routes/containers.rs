@@ -40,9 +40,9 @@ use swarm_spec::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
+use crate::legacy_fields;
 use crate::list;
 use crate::logs::{LogFormat, LogQuery, details_prefix};
-use crate::legacy_fields;
 use crate::query::Query;
 use crate::redact;
 use crate::route::Path;

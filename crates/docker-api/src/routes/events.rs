@@ -104,7 +104,11 @@ pub async fn events(
         }
 
         let line = json_line(&message, "\n");
-        if content_type == JSON_SEQUENCE { [RECORD_SEPARATOR, &line[..]].concat().into() } else { line }
+        if content_type == JSON_SEQUENCE {
+            [RECORD_SEPARATOR, &line[..]].concat().into()
+        } else {
+            line
+        }
     });
     let history = [(swarm_docker_types::event::COMPLETE_SINCE_HEADER, complete_since.to_string())];
     Ok(([(CONTENT_TYPE, content_type)], history, api.stream_body(lines)).into_response())

@@ -114,7 +114,8 @@ impl HeaderReader<'_> {
         metadata.apply_long_names(&long_name, &long_link);
         metadata.detect_old_directory(&block);
 
-        let stored_size = if metadata.has_content() { records.size(&block, &metadata)? } else { 0 };
+        let stored_size =
+            if metadata.has_content() { records.size(&block, &metadata)? } else { 0 };
         let layout = sparse::read_layout(self, &block, &records, &mut metadata, stored_size)?;
         Ok(Some((metadata, layout)))
     }

@@ -8,7 +8,9 @@ use swarm_reference::ImageRef;
 
 use super::catalog::{ImageRecord, Records};
 use super::error::{ImageError, Result};
-use super::manifest::{Descriptor, Document, Index, MAX_SEARCHED_DOCUMENTS, OCI_INDEX, OCI_MANIFEST, Platform};
+use super::manifest::{
+    Descriptor, Document, Index, MAX_SEARCHED_DOCUMENTS, OCI_INDEX, OCI_MANIFEST, Platform,
+};
 use super::{ConfigFile, Image, ImageStore, Inner, Names};
 
 /// Maximum number of images in an index. More than there are platforms.

@@ -92,8 +92,9 @@ pub use self::plugin::RemotePlugin;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{
-    CredentialHelper, InsecureRegistry, InvalidCredentialHelper, InvalidInsecureRegistry, InvalidMirror, Mirror, RegistryAccess, RegistryAuth,
-    RegistryLookup, TrustedRegistries, TrustedRegistry,
+    CredentialHelper, InsecureRegistry, InvalidCredentialHelper, InvalidInsecureRegistry,
+    InvalidMirror, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
+    TrustedRegistry,
 };
 pub use self::remove::{ImageUser, Removed};
 pub use self::repository::{

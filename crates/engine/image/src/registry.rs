@@ -22,7 +22,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use swarm_http_client::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, RANGE};
+use swarm_http_client::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, RANGE,
+};
 use swarm_http_client::{
     Body, Client, Error as HttpError, Method, Request, Response, ResponseBody, StatusCode, Url,
 };
@@ -328,7 +330,8 @@ impl Registry {
     /// Returns the size in bytes of a blob whose descriptor omits it.
     pub(super) async fn blob_size(&self, digest: &str) -> Result<u64> {
         let url = format!("{}/blobs/{digest}", self.url);
-        let head = || self.send(self.http.request(Method::HEAD, &url).timeout(self.request_timeout));
+        let head =
+            || self.send(self.http.request(Method::HEAD, &url).timeout(self.request_timeout));
         let response = retry::while_busy(head).await?;
 
         let size = header_text(response.headers(), CONTENT_LENGTH.as_str()).parse();
@@ -417,7 +420,8 @@ impl Registry {
     async fn authenticate(&self, challenge: &HeaderMap) -> Result<()> {
         let mut auth = self.auth.lock().clone();
         if let Some(helper) = self.credential_helper.as_ref().filter(|_| auth.is_none()) {
-            auth = helper.get().await.map_err(|error| self.unauthorized_error(error.to_string()))?;
+            auth =
+                helper.get().await.map_err(|error| self.unauthorized_error(error.to_string()))?;
             *self.auth.lock() = auth.clone();
         }
 

@@ -14,8 +14,15 @@ use super::load::{CommandLine, Config, Values};
 use crate::logging;
 
 /// Keys that a reload applies. All others require a restart.
-const RELOADABLE: [&str; 7] =
-    ["debug", "insecure-registry", "label", "log-level", "registry-certs", "registry-credential-helper", "registry-mirror"];
+const RELOADABLE: [&str; 7] = [
+    "debug",
+    "insecure-registry",
+    "label",
+    "log-level",
+    "registry-certs",
+    "registry-credential-helper",
+    "registry-mirror",
+];
 
 /// The configuration that is in effect. Clones share the same state.
 #[derive(Clone)]

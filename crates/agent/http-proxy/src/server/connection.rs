@@ -13,10 +13,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::context::{ConnectionContext, ServerContext};
 use super::handshake::{self, Negotiated};
-use super::{http1, http2};
 use super::socket::{ClientStream, Socket};
 use super::usage::Quota;
 use super::watchdog::{Verdict, Watchdog};
+use super::{http1, http2};
 use crate::client::ClientInfo;
 use crate::handler::pass_through;
 

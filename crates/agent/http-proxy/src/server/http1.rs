@@ -27,7 +27,8 @@ pub async fn serve(
     close: oneshot::Receiver<()>,
 ) {
     let http = HttpConnection::new(context.clone(), session.server_name);
-    let service = service_fn(move |request: Request<Incoming>| http.clone().respond(request.map(Body::from)));
+    let service =
+        service_fn(move |request: Request<Incoming>| http.clone().respond(request.map(Body::from)));
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .max_header_size(MAX_HEADER_BYTES)

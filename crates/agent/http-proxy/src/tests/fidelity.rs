@@ -38,9 +38,8 @@ async fn connect_http2(proxy: &TestProxy) -> SendRequest<Bytes> {
 async fn header_names_keep_their_case_and_number() {
     let (proxy, task) = start_with_raw_task().await;
     let many = "x-many: 1\r\n".repeat(300);
-    let request = format!(
-        "POST / HTTP/1.1\r\nHost: a\r\nSOAPAction: a\r\n{many}Connection: close\r\n\r\n"
-    );
+    let request =
+        format!("POST / HTTP/1.1\r\nHost: a\r\nSOAPAction: a\r\n{many}Connection: close\r\n\r\n");
     let response =
         format!("HTTP/1.1 200 OK\r\nETag: a\r\nNot Valid: a\r\n{many}Content-Length: 0\r\n\r\n");
 

@@ -4,8 +4,8 @@
 use anyhow::Result;
 use swarm_api::mount::Type;
 use swarm_api::{Mount, ServiceSpec};
-pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
 use swarm_client::image::{Lookup, kept_digest_warning, look_up};
+pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
 use swarm_reference::ImageRef;
 
 use crate::client::Client;

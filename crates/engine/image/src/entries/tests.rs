@@ -13,8 +13,7 @@ struct EndlessReader<'a>(&'a [u8], Rc<Cell<u64>>);
 
 impl Read for EndlessReader<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let count =
-            if self.0.is_empty() { io::repeat(0).read(buf)? } else { self.0.read(buf)? };
+        let count = if self.0.is_empty() { io::repeat(0).read(buf)? } else { self.0.read(buf)? };
         self.1.set(self.1.get() + count as u64);
         Ok(count)
     }
@@ -50,8 +49,7 @@ fn rejects_oversized_headers_before_buffering() {
 #[test]
 fn rejects_invalid_archive_without_echoing_input() {
     let archive = RawTar::default().file("a", &[b'x'; 5000]).finish();
-    let error_for =
-        |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
+    let error_for = |bytes: &[u8]| for_each(bytes, "archive", |_| Ok(())).unwrap_err().to_string();
     for junk in [&b"junk"[..], &b"\x1b[2J\xff".repeat(200)] {
         let expected = "invalid image: archive: not a valid tar archive";
         assert_eq!(error_for(junk), expected);

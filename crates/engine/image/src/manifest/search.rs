@@ -28,7 +28,10 @@ impl<'a> ManifestSearch<'a> {
         self.visited += 1;
         if self.visited > MAX_SEARCHED_DOCUMENTS {
             let subject = format!("the number of nested indexes of {}", self.name);
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_SEARCHED_DOCUMENTS as u64 });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: MAX_SEARCHED_DOCUMENTS as u64,
+            });
         }
 
         let candidates = index.candidates(self.target).into_iter().take(MAX_SEARCHED_DOCUMENTS);

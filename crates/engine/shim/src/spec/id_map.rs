@@ -39,6 +39,20 @@ impl IdMap {
         self.lines(kind).iter().find_map(|&[first, host, count]| translate(id, first, host, count))
     }
 
+    /// Returns the lowest and highest host ID of the container IDs from `first` to `last`, or `None`
+    /// if none of them is mapped.
+    pub fn to_host_range(&self, kind: IdKind, first: u32, last: u32) -> Option<(u32, u32)> {
+        let mut bounds = Vec::new();
+        for &[start, _, count] in self.lines(kind) {
+            let low = first.max(start);
+            let high = last.min(start.saturating_add(count.saturating_sub(1)));
+            if low <= high {
+                bounds.extend([self.to_host(kind, low)?, self.to_host(kind, high)?]);
+            }
+        }
+        Some((*bounds.iter().min()?, *bounds.iter().max()?))
+    }
+
     /// Returns the container ID for a host ID, or `None` if it is not mapped.
     pub fn to_container(&self, kind: IdKind, id: u32) -> Option<u32> {
         self.lines(kind).iter().find_map(|&[first, host, count]| translate(id, host, first, count))

@@ -25,14 +25,14 @@ pub fn convert(request: Request<RecvStream>, interim: Interim) -> Request<Body> 
         return request.map(|_| Body::empty());
     }
 
-    let header = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
+    let header =
+        |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
     let is_waiting = header(EXPECT).is_some_and(|text| text.eq_ignore_ascii_case("100-continue"));
     let remaining: Option<u64> = header(CONTENT_LENGTH).and_then(|text| text.parse().ok());
 
     let waiting_client = is_waiting.then_some(interim);
-    request.map(|stream| {
-        Body::boxed(RequestBody { stream: Some(stream), remaining, waiting_client })
-    })
+    request
+        .map(|stream| Body::boxed(RequestBody { stream: Some(stream), remaining, waiting_client }))
 }
 
 struct RequestBody {
@@ -60,7 +60,8 @@ impl http_body::Body for RequestBody {
         let frame = match ready!(stream.poll_data(cx)) {
             Some(Ok(data)) => {
                 release(stream, &data);
-                this.remaining = this.remaining.map(|bytes| bytes.saturating_sub(data.len() as u64));
+                this.remaining =
+                    this.remaining.map(|bytes| bytes.saturating_sub(data.len() as u64));
                 Ok(Some(Frame::data(data)))
             }
             Some(Err(error)) => Err(error),

@@ -16,7 +16,12 @@ fn healthy(_: &Request, response: Response) -> Response {
 }
 
 /// Replaces the first `count` responses of an endpoint with an error.
-fn fail_first(count: usize, endpoint: Endpoint, status: u16, request: &Request) -> Option<Response> {
+fn fail_first(
+    count: usize,
+    endpoint: Endpoint,
+    status: u16,
+    request: &Request,
+) -> Option<Response> {
     (request.endpoint == endpoint && request.index < count).then(|| Response::new(status, ""))
 }
 
@@ -57,9 +62,12 @@ const BEHAVIORS: &[(&str, Behavior)] = &[
         (Endpoint::Manifest, 2) => Response { cut_after: 10, ..response },
         _ => response,
     }),
-    ("HEAD is not allowed", |request, response| {
-        if request.is_head { Response::new(405, "") } else { response }
-    }),
+    (
+        "HEAD is not allowed",
+        |request, response| {
+            if request.is_head { Response::new(405, "") } else { response }
+        },
+    ),
     ("no digest header", |_, mut response| {
         response.headers.retain(|(name, _)| *name != "docker-content-digest");
         response
@@ -205,7 +213,8 @@ async fn blob_sizes_are_optional() {
 
 /// Issues tokens only for the password "fresh" of the user "AWS".
 fn requires_fresh_password(request: &Request, response: Response) -> Response {
-    if request.endpoint != Endpoint::Token || request.header("authorization") == "Basic QVdTOmZyZXNo"
+    if request.endpoint != Endpoint::Token
+        || request.header("authorization") == "Basic QVdTOmZyZXNo"
     {
         return response;
     }

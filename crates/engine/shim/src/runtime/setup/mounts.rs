@@ -61,7 +61,8 @@ impl<'a> Filesystem<'a> {
     /// Sets the container's kernel parameters.
     pub fn write_sysctls(&self) -> Result<(), OperationError> {
         for (name, value) in &self.plan.sysctls {
-            system::write_sysctl(&self.root, name, value)
+            let host_value = super::sysctl::to_host_value(name, value, self.plan.id_map.as_ref());
+            system::write_sysctl(&self.root, name, host_value.as_deref().unwrap_or(value))
                 .with_context(|| format!("failed to set sysctl {name} to {value:?}"))?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::namespaces;
 use crate::plan::Plan;
-use crate::spec::Sharing;
+use crate::spec::{IdKind, IdMap, Sharing};
 
 /// The System V IPC parameters in `/proc/sys/kernel`; see ipc_namespaces(7).
 const SYSTEM_V_IPC: [&str; 8] =
@@ -47,6 +47,19 @@ pub fn check_isolation(plan: &Plan) -> Result<(), SysctlError> {
     let network = namespaces::network(plan);
     let namespaces = Namespaces { ipc: &plan.ipc, network: &network, uts: &plan.uts };
     plan.sysctls.keys().try_for_each(|name| namespaces.check(name))
+}
+
+/// Translates the group IDs in a sysctl's value for the shim, which writes it from the host's user
+/// namespace. Returns `None` if the value applies unchanged.
+pub fn to_host_value(name: &str, value: &str, id_map: Option<&IdMap>) -> Option<String> {
+    if !name.split(['.', '/']).eq(["net", "ipv4", "ping_group_range"]) {
+        return None;
+    }
+
+    let mut ids = value.split_whitespace().map(|id| id.parse::<u32>().ok());
+    let (first, last) = id_map?.to_host_range(IdKind::Group, ids.next()??, ids.next()??)?;
+    // The kernel rejects higher IDs.
+    Some(format!("{first} {}", last.min(i32::MAX.cast_unsigned())))
 }
 
 /// The namespaces of a container that have sysctls.
@@ -124,6 +137,17 @@ mod tests {
                 assert_eq!(is_allowed(name, kind, &sharing), expected, "{name} in {sharing:?}");
             }
         }
+    }
+
+    #[test]
+    fn ping_groups_are_those_of_the_container() {
+        let map = IdMap::single_range(100_000);
+        let translate = |value| to_host_value("net.ipv4.ping_group_range", value, Some(&map));
+
+        assert_eq!(translate("0 2000").as_deref(), Some("100000 102000"));
+        assert_eq!(translate("1\t2147483647").as_deref(), Some("100001 165535"));
+        assert_eq!(translate("1 0"), None);
+        assert_eq!(to_host_value("net.ipv4.ip_local_port_range", "1 2", Some(&map)), None);
     }
 
     #[test]
