@@ -81,8 +81,12 @@ impl Peer for PeerService {
     ) -> Result<Response<FindImageResponse>, Status> {
         let caller = self.authorize(&request)?;
         let is_cached_tag = self.images.images.is_cached_tag(&request.get_ref().reference);
-        let digest = self.images.find_image(&caller, request.into_inner()).await?;
+        let request = request.into_inner();
+        let digest = self.images.find_image(&caller, request.clone()).await?;
+        let has_documents = digest.is_none() && self.images.has_documents(&caller, &request).await;
+
         Ok(Response::new(FindImageResponse {
+            has_documents,
             found: digest.is_some(),
             is_cached_tag: is_cached_tag && digest.is_some(),
             manifest_digest: digest.unwrap_or_default(),

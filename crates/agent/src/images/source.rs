@@ -90,6 +90,22 @@ impl ImageSource {
         }
     }
 
+    /// Returns whether this node can supply the index and manifest of a task's image, which it has
+    /// resolved. A deployment then costs one pull of the registry's quota, and not one per node.
+    pub async fn has_documents(&self, caller: &Id<Node>, request: &FindImageRequest) -> bool {
+        let FindImageRequest { reference, task_id, .. } = request;
+        let Some((_, pinned)) = reference.split_once('@') else { return false };
+        if task_id.is_empty() || self.images.recent_document(reference, pinned).is_none() {
+            return false;
+        }
+
+        // A restricted task must get them from the registry, to prove that it may read them.
+        match self.authorize(caller, Id::non_empty(task_id), reference).await {
+            Ok(Some(grant)) => restriction::from_access(grant.access(), &grant.stack).is_none(),
+            Ok(None) | Err(_) => false,
+        }
+    }
+
     /// Opens a manifest or blob for node `caller`. Fails with `PermissionDenied` unless it is part
     /// of the image of that node's task, or the caller is a manager that scans the image.
     pub async fn open_blob(
@@ -113,6 +129,12 @@ impl ImageSource {
             let (file, _) = self.images.open_blob(&digest).await.map_err(to_status)?;
             let file = tokio::fs::File::from_std(file);
             return Ok(ReaderStream::with_capacity(file, CHUNK_SIZE).boxed());
+        }
+
+        if restriction.is_none()
+            && let Some(document) = self.images.recent_document(&reference, &digest)
+        {
+            return Ok(futures::stream::iter([Ok(document)]).boxed());
         }
 
         if !self.images.can_relay(&reference, restriction.as_ref()) {

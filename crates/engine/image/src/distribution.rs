@@ -148,6 +148,12 @@ impl ImageStore {
                 variant: config.variant,
             }];
         }
+
+        if let Document::Index(index) = document
+            && let Err(error) = self.prefetch_documents(&registry, index, restriction).await
+        {
+            tracing::debug!(image = name, %error, "failed to prefetch the manifest");
+        }
         Ok(distribution)
     }
 

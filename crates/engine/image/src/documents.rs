@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use swarm_reference::ImageRef;
 
 use super::error::Result;
+use super::manifest::{Document, Index, ManifestSearch, Platform};
 use super::registry::Registry;
 use super::{ImageStore, Restriction};
 
@@ -33,7 +34,7 @@ struct CachedDocument {
 }
 
 impl DocumentCache {
-    pub(super) fn get(&self, reference: &ImageRef, digest: &str) -> Option<Bytes> {
+    fn get(&self, reference: &ImageRef, digest: &str) -> Option<Bytes> {
         let repository = reference.familiar_name();
         let documents = self.0.lock();
         let found = documents.iter().find(|d| d.digest == digest && d.repository == repository)?;
@@ -93,6 +94,57 @@ impl ImageStore {
         let (content, _) = registry.fetch_manifest(Some(digest)).await?;
         self.inner.documents.insert(registry.reference(), digest, &content);
         Ok(content)
+    }
+
+    /// Downloads the documents that lead from `index` to the manifest for this node's platform, so
+    /// that the nodes of a deployment can get them from this one.
+    pub(super) async fn prefetch_documents(
+        &self,
+        registry: &Registry,
+        mut index: Index,
+        restriction: Option<&Restriction>,
+    ) -> Result<()> {
+        let name = registry.reference().familiar();
+        let host = Platform::host();
+        let mut search = ManifestSearch::new(&name, &host);
+
+        loop {
+            let digest = search.next_entry(&index)?.digest;
+            match Document::parse(&self.listed_document(registry, &digest, restriction).await?)? {
+                Document::Index(nested) => index = nested,
+                Document::Manifest(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Returns a recently downloaded document of the image `name`, which must have a digest: the
+    /// document with that digest, or one that it lists.
+    pub fn recent_document(&self, name: &str, digest: &str) -> Option<Bytes> {
+        let reference = ImageRef::parse(name).ok()?;
+        let pinned = reference.digest.as_deref()?;
+        let root = self.inner.documents.get(&reference, pinned)?;
+        if digest == pinned {
+            return Some(root);
+        }
+
+        let Ok(Document::Index(index)) = Document::parse(&root) else { return None };
+        let entry = index.manifests.iter().find(|entry| entry.digest == digest)?;
+        self.inner.documents.get(&reference, &entry.digest)
+    }
+
+    /// Returns the digest of the next document that this node lacks on the way from the manifest or
+    /// index `root` to the manifest for its platform.
+    pub async fn next_missing_document(&self, root: &str) -> Result<Option<String>> {
+        let root = root.to_owned();
+        self.with_inner(move |inner| {
+            if !inner.blobs.has(&root) {
+                return Ok(Some(root));
+            }
+
+            let last = inner.documents_below(&root)?.pop().map(|entry| entry.digest);
+            Ok(last.filter(|digest| !inner.blobs.has(digest)))
+        })
+        .await
     }
 
     async fn known_document(

@@ -70,6 +70,12 @@ impl Transfer<'_> {
         let response =
             timeout(self.timeout, self.client.find_image(find_request)).await??.into_inner();
         if !response.found {
+            // The pull that follows uses them, and downloads whichever is still missing.
+            if response.has_documents
+                && let Err(error) = self.fetch_documents().await
+            {
+                tracing::debug!(image = %reference, %error, "failed to fetch manifest from peer");
+            }
             return Ok(None);
         }
 
@@ -80,6 +86,16 @@ impl Transfer<'_> {
         };
         self.fetch_all(digest).await?;
         Ok(Some(self.images.commit(reference, digest, restriction.as_ref()).await?))
+    }
+
+    /// Fetches only the index and the manifest of an image with a digest.
+    async fn fetch_documents(&mut self) -> Result<(), TransferError> {
+        let Some((_, root)) = self.request.reference.split_once('@') else { return Ok(()) };
+        for _ in 0..MAX_ROUNDS {
+            let Some(digest) = self.images.next_missing_document(root).await? else { break };
+            self.fetch_blob(&digest, None).await?;
+        }
+        Ok(())
     }
 
     /// Fetches the manifest or index, then the blobs that it refers to.

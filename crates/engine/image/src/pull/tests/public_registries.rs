@@ -118,7 +118,7 @@ async fn unchanged_image_costs_no_manifest_download() {
     for _ in 0..2 {
         images.registry_distribution(&name, None, None).await.unwrap();
     }
-    assert_eq!(registry.manifest_downloads(), 1);
+    assert_eq!(registry.manifest_downloads(), 2, "the index and one manifest");
     pull(&images, &name).await.unwrap();
     assert_eq!(registry.manifest_downloads(), 2);
 
@@ -130,6 +130,25 @@ async fn unchanged_image_costs_no_manifest_download() {
 
     registry.tag("1", &registry.add_image(b"new"));
     assert_eq!(pulled_content(&images, &name).await.unwrap(), b"new");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn node_gets_documents_from_the_manager_that_resolved_them() {
+    let registry = SimulatedRegistry::start(b"1", healthy).await;
+    let (_dir, manager) = temp_store().await;
+    let root = manager.registry_distribution(&registry.name(), None, None).await.unwrap().digest;
+    let pinned = format!("{}@{root}", registry.name());
+
+    let (_dir, node) = temp_store().await;
+    while let Some(digest) = node.next_missing_document(&root).await.unwrap() {
+        let document = manager.recent_document(&pinned, &digest).unwrap();
+        node.put_blob(&digest, std::io::Cursor::new(document)).await.unwrap();
+    }
+    pull(&node, &pinned).await.unwrap();
+
+    assert_eq!(registry.manifest_downloads(), 2);
+    assert_eq!(manager.recent_document(&format!("other@{root}"), &root), None);
 }
 
 #[tokio::test]
