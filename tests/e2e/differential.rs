@@ -1,15 +1,17 @@
 //! Differential tests against a real Docker Engine. Generated container, network and volume
 //! configurations are sent to both engines, which must accept the same ones and return the same
-//! normalized `inspect` output.
+//! normalized `inspect` output. Generated images must have the same files in both, and a service
+//! that Docker rejects must be rejected.
 
 mod generator;
 mod normalize;
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use support::docker::{Docker, ReferenceEngine};
-use support::{Cluster, busybox};
+use support::{Cluster, Outcome, busybox, workspace};
 
 use self::generator::Options;
 use self::normalize::differences;
@@ -17,6 +19,9 @@ use self::normalize::differences;
 /// Number of random combinations for each object type, in addition to one configuration for each
 /// option.
 const COMBINATIONS: usize = 60;
+
+/// Number of generated images, unless `SWARM_DIFFERENTIAL_IMAGES` has another.
+const IMAGES: &str = "200";
 
 /// An object type of the API.
 #[derive(Debug, Clone, Copy)]
@@ -183,6 +188,56 @@ fn generated_configurations_match_docker() {
     });
     let failures = failures.concat();
     assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
+}
+
+#[test]
+#[ignore = "needs root, docker-engine, python3, busybox, bsdtar, buildah, skopeo, umoci"]
+fn generated_images_have_the_same_files_as_in_docker() {
+    let reference = ReferenceEngine::start();
+    let cluster = Cluster::unjoined(1);
+    let count = std::env::var("SWARM_DIFFERENTIAL_IMAGES").unwrap_or_else(|_| IMAGES.to_owned());
+
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "python3"]).arg(workspace().join("tests/e2e/differential/images.py"));
+    command.arg(reference.socket()).arg(cluster.docker_socket("m1")).arg(count);
+    println!("{}", Outcome::run(&mut command).ok());
+}
+
+/// Creates and removes a service without tasks. Returns whether it was accepted.
+fn accepts_service(docker: &Docker, changes: &Value) -> bool {
+    let mut spec = json!({
+        "Name": "subject",
+        "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}},
+        "Mode": {"Replicated": {"Replicas": 0}},
+    });
+    for (pointer, value) in changes.as_object().unwrap() {
+        let (parent, field) = pointer.rsplit_once('/').unwrap();
+        spec.pointer_mut(parent).unwrap()[field] = value.clone();
+    }
+
+    let response = docker.post("/services/create", &spec).unwrap();
+    let Some(id) = response.body["ID"].as_str() else { return false };
+    docker.delete(&format!("/services/{id}")).unwrap();
+    true
+}
+
+#[test]
+#[ignore = "needs root, docker-engine"]
+fn services_that_docker_rejects_are_rejected() {
+    let reference = ReferenceEngine::start();
+    let theirs = reference.client();
+    let init = json!({"ListenAddr": "127.0.0.1:2377", "Availability": "drain"});
+    assert_eq!(theirs.post("/swarm/init", &init).unwrap().status, 200);
+    assert!(accepts_service(&theirs, &json!({})));
+
+    let cluster = Cluster::new(1, 0);
+    cluster.ctl("m1", &["node", "update", "--availability", "pause", "m1"]).ok();
+    let ours = Docker::new(&cluster.docker_socket("m1"));
+
+    for line in include_str!("differential/services.jsonl").lines() {
+        let changes: Value = serde_json::from_str(line).unwrap();
+        assert!(accepts_service(&theirs, &changes) || !accepts_service(&ours, &changes), "{line}");
+    }
 }
 
 /// Watchtower and Portainer recreate containers this way.

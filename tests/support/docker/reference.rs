@@ -4,6 +4,7 @@
 //! everything that it starts exits with it. It has no firewall rules and no private cgroup: tests
 //! create objects but do not start containers.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -50,9 +51,14 @@ impl ReferenceEngine {
         engine
     }
 
+    /// Returns the path of the API socket.
+    pub fn socket(&self) -> PathBuf {
+        self.dir.path().join("docker.sock")
+    }
+
     /// Returns an API client.
     pub fn client(&self) -> Docker {
-        Docker::new(&self.dir.path().join("docker.sock"))
+        Docker::new(&self.socket())
     }
 
     /// Runs `docker ARGS` against the engine.

@@ -25,6 +25,7 @@ use crate::workspace;
 pub const QUALIFICATION_ONLY: [&str; 2] = ["docker-engine", "proxy-peers"];
 
 const TOOLS: &[Tool] = &[
+    system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),
     system("buildah", "buildah", Binary("buildah"), "third-party image builder"),
     system("busybox", "busybox-static", File("/bin/busybox"), "minimal image"),
     system("chromium", "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),

@@ -118,7 +118,12 @@ mod tests {
         let selection = select_in_workspace(&[]).unwrap();
 
         assert!(!selection.tools.contains("docker-engine"));
-        assert_eq!(selection.deferred, ["differential::generated_configurations_match_docker"]);
+        let expected = [
+            "differential::generated_configurations_match_docker",
+            "differential::generated_images_have_the_same_files_as_in_docker",
+            "differential::services_that_docker_rejects_are_rejected",
+        ];
+        assert_eq!(selection.deferred, expected);
     }
 
     #[test]
