@@ -70,7 +70,8 @@ fn registry_outage_does_not_change_a_running_service() {
     run(&format!("swarmctl build -t {image} . && swarmctl image push {image}"));
     registry.push(&busybox(), "app", "1");
 
-    let compose = format!("services: {{app: {{image: '{image}', command: sleep 1000, init: true}}}}");
+    let compose =
+        format!("services: {{app: {{image: '{image}', command: sleep 1000, init: true}}}}");
     fs::write(dir.path().join("compose.yaml"), compose).unwrap();
     run("swarmctl stack deploy -c compose.yaml shop");
     let inspect = "swarmctl service inspect shop_app --format \
