@@ -205,14 +205,15 @@ impl NodeNet {
 
         let mut state = self.inner.state.lock().await;
         let mut changes = Changes::default();
-        let is_first_network = state.networks.is_empty();
+        let forwarded_before = state.forwarded_families();
         self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
         let mtu = state.network(&table.id)?.record.mtu;
+        let has_new_family = state.forwarded_families() != forwarded_before;
         drop(state);
 
         // The firewall's lock must be taken before the state's, so the state is released first.
-        if is_first_network {
+        if has_new_family {
             self.update_firewall().await;
         }
         Ok(ApplyResult { change_count: changes.total_count(), mtu })

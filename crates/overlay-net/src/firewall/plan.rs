@@ -21,6 +21,8 @@ const USER_JUMPS: usize = 2;
 pub(crate) struct Forwarding {
     /// Whether the node has any network.
     pub is_needed: bool,
+    /// Whether any network reaches external networks over IPv6.
+    pub has_ipv6_egress: bool,
     /// The interface that leads to external networks, if there is one.
     pub external: Option<Interface>,
 }
@@ -118,6 +120,11 @@ impl Forwarding {
 /// needed. A table that does not drop the traffic is left alone, unless it has a [`USER_CHAIN`]
 /// that must take effect.
 pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
+    if table.backend == Backend::Ip6 && !forwarding.has_ipv6_egress {
+        let is_in_zone = false;
+        return remove(table, is_in_zone);
+    }
+
     let packets = forwarding.packets();
     if table.name.starts_with(FIREWALLD_TABLE) {
         return allow_in_firewalld(table, packets);

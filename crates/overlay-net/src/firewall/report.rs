@@ -47,6 +47,10 @@ pub(crate) fn blocks(
     listeners: &[Listener],
 ) -> Vec<FirewallBlock> {
     let mut blocks = Vec::new();
+    // The listeners and the suggested commands are those of IPv4.
+    if table.backend == Backend::Ip6 {
+        return blocks;
+    }
 
     if forwarding.is_needed {
         let packets = forwarding.packets();

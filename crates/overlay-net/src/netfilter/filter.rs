@@ -30,6 +30,8 @@ pub(crate) struct Table {
 pub(crate) enum Backend {
     /// The nftables family `ip`.
     Ip,
+    /// The nftables family `ip6`. Its conditions on addresses are unknown.
+    Ip6,
     /// The nftables family `inet`.
     Inet,
     /// Legacy `iptables`.
@@ -107,6 +109,7 @@ impl Backend {
     pub fn family(self) -> Option<(u8, &'static str)> {
         match self {
             Self::Ip => Some((libc::NFPROTO_IPV4 as u8, "ip")),
+            Self::Ip6 => Some((libc::NFPROTO_IPV6 as u8, "ip6")),
             Self::Inet => Some((libc::NFPROTO_INET as u8, "inet")),
             Self::Legacy => None,
         }

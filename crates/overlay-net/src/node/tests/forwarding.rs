@@ -69,12 +69,13 @@ async fn interface_with_a_similar_name_is_not_an_uplink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "needs root, iptables"]
 async fn ipv6_egress_is_masqueraded_unless_the_network_is_internal() {
     let cluster = TestCluster::new(1).await;
     let host = &cluster.hosts[0];
     run_command(&host.ns, "ip address add 2001:db8::1/64 dev eth0 nodad").await;
     run_command(&cluster.client, "ip address add 2001:db8::100/64 dev eth0 nodad").await;
+    run_command(&host.ns, "ip6tables-nft -P FORWARD DROP").await;
     serve_tcp(&cluster.client, 80, "world").await;
     let world = ("2001:db8::100".parse::<Ipv6Addr>().unwrap(), 80);
 
