@@ -81,7 +81,8 @@ impl NodeNet {
         let state = self.inner.state.lock().await;
         let interfaces = self.inner.underlay.interfaces(&self.inner.host.links).await?;
         let external = interfaces.egress.or(interfaces.data_path);
-        let has_ipv6_egress = state.networks.values().any(|network| network.record.has_ipv6_egress());
+        let has_ipv6_egress =
+            state.networks.values().any(|network| network.record.has_ipv6_egress());
         Ok(Forwarding { is_needed: !state.networks.is_empty(), has_ipv6_egress, external })
     }
 
