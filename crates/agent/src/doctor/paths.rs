@@ -148,7 +148,7 @@ fn add_problems(
 }
 
 /// Returns whether the managers consider this node to be behind NAT.
-fn is_translated(node: &Doctor) -> bool {
+pub(super) fn is_translated(node: &Doctor) -> bool {
     let session = node.session.borrow();
     let stored = session.message.as_ref().and_then(|message| message.node.as_ref());
     stored.is_some_and(|stored| stored.is_translated())

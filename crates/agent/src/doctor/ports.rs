@@ -1,9 +1,11 @@
 //! Checks the published ports of this node and of the next node in ID order, so that every node is
-//! checked by one peer. Only TCP ports are checked, because a UDP service is not guaranteed to
-//! reply.
+//! checked by one peer. Nodes behind NAT check only themselves, because a private address may be
+//! unreachable or belong to another host. Only TCP ports are checked, because a UDP service is not
+//! guaranteed to reply.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -46,7 +48,11 @@ impl Probe<Doctor> for PublishedPorts {
 
     fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
         Box::pin(async move {
-            check(&node.current_assignments(), &node.node_id, &node.node_info.data_path_addr).await
+            let mut assignments = node.current_assignments();
+            if super::paths::is_translated(node) {
+                Arc::make_mut(&mut assignments).peers.clear();
+            }
+            check(&assignments, &node.node_id, &node.node_info.data_path_addr).await
         })
     }
 }
@@ -93,7 +99,7 @@ fn expected_open_ports(
     let peers: BTreeMap<&Id<Node>, _> =
         assignments.peers.iter().map(|(id, peer)| (&**id, peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
-    let next_peer = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
+    let next_peer = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready && !peer.translated);
 
     let mut open = Vec::new();
     for endpoint in assignments.endpoints.values() {
@@ -144,6 +150,11 @@ fn published_port(
     node: &str,
 ) -> Option<PublishedPort> {
     let addr = SocketAddr::new(address.parse().ok()?, u16::try_from(port.published).ok()?);
+
+    // A port without an address is published only on IPv4.
+    if port.host_ip.is_empty() && addr.is_ipv6() {
+        return None;
+    }
     Some(PublishedPort {
         addr,
         node_name: node.to_owned(),
@@ -154,8 +165,6 @@ fn published_port(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use swarm_api::{Backend, PeerAssignment};
 
