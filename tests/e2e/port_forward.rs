@@ -48,7 +48,7 @@ impl Drop for PortForward {
 #[test]
 #[ignore = "needs root"]
 fn forwards_to_task_and_fails_over() {
-    let cluster = Cluster::with_busybox(1, 1);
+    let cluster = Cluster::behind_nat(1, 1);
     cluster.create_web("web", "--replicas 2 --constraint node.hostname==w1");
     cluster.wait_running("m1", "web", 2);
     let (service, second) =
@@ -90,7 +90,7 @@ fn forwards_to_task_and_fails_over() {
 #[test]
 #[ignore = "needs root"]
 fn forwards_concurrent_connections_with_half_close() {
-    let cluster = Cluster::with_busybox(1, 1);
+    let cluster = Cluster::behind_nat(1, 1);
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];
     // Each connection gets its own `cat`, which exits at the end of its input.
     cluster.create_service("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());

@@ -16,6 +16,9 @@ use crate::wait::eventually;
 /// Length in bytes to which the kernel truncates `/proc/PID/comm`.
 const MAX_COMM_LEN: usize = 15;
 
+/// Environment variable with the topology of all clusters that do not choose one.
+const TOPOLOGY_ENV: &str = "SWARM_TEST_TOPOLOGY";
+
 static NEXT_LAB_ID: AtomicU32 = AtomicU32::new(1);
 
 /// A test cluster that is removed on drop.
@@ -70,6 +73,12 @@ impl Cluster {
         cluster
     }
 
+    /// Like [`Self::with_busybox`], with m1 behind a 1:1 NAT and the last worker behind a
+    /// masquerading router. Prefer it for a feature that connects to another node.
+    pub fn behind_nat(managers: u8, workers: u8) -> Self {
+        Self::with_network(managers, workers, &["--topology", "mixed"])
+    }
+
     /// Creates hosts that have not joined a cluster.
     pub fn unjoined(hosts: u8) -> Self {
         Self::start(&Options { managers: hosts, no_cluster: true, ..Options::default() })
@@ -92,6 +101,9 @@ impl Cluster {
         up.args(["--managers", &options.managers.to_string()]);
         up.args(["--workers", &options.workers.to_string()]);
         up.args(options.lab_flags);
+        if let (Some(topology), []) = (std::env::var_os(TOPOLOGY_ENV), options.lab_flags) {
+            up.arg("--topology").arg(topology);
+        }
         if options.no_cluster {
             up.arg("--no-cluster");
         }

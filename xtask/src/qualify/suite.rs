@@ -32,6 +32,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
     Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
+    Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
     Suite { name: "hosts", uses_seed: false, run: run_hosts },
     Suite { name: "e2e", uses_seed: false, run: run_e2e },
@@ -100,6 +101,14 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 
 fn run_chaos(release: &Release, _: u64) -> Result<()> {
     chaos::run_on(&release.package()?.bin_dir, chaos::DEFAULT_SERVICES, chaos::DEFAULT_UPDATES)
+}
+
+fn run_topologies(release: &Release, _: u64) -> Result<()> {
+    setup::run(setup::Purpose::Test)?;
+    setup::tools::install(&["iptables", "postgresql"])?;
+    let driver = Compiler::Rustc.build("--bin=topologies")?.join("topologies");
+
+    process::run(Command::new(driver).env("SWARM_BIN_DIR", &release.package()?.bin_dir))
 }
 
 fn run_cgroup_v2(release: &Release, _: u64) -> Result<()> {
