@@ -35,7 +35,7 @@ pub fn check(run: &Run, baseline: &Sample) {
     }
     run.require(Invariant::Recovery, "doctor finds no problem", || run.ctl("m1", "doctor"));
 
-    for args in ["stack rm shop", "service rm web db client", "network rm net"] {
+    for args in ["stack rm shop", "service rm web db client singleton", "network rm net"] {
         run.require(Invariant::Cleanup, args, || run.ctl("m1", args));
     }
     run.require(Invariant::Cleanup, "the nodes release their resources", || {

@@ -8,10 +8,11 @@ use std::time::Duration;
 use support::{Outcome, eventually, postgres};
 
 use crate::report::Invariant;
-use crate::run::{Run, output};
+use crate::run::{MANAGERS, Run, output};
 use crate::timeline::{Cause, Kind};
 
-const NODES: [&str; 3] = ["w1", "w2", "w3"];
+/// Number of nodes between which the volume moves.
+const NODE_COUNT: usize = 3;
 /// Transactions per connection. Each takes 50 ms.
 const BATCH_SIZE: u64 = 40;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
@@ -22,9 +23,17 @@ const TIMEOUT: &str = "30";
 const CONNECTION: &str = "user=postgres password=secret connect_timeout=10 keepalives_idle=2 \
     keepalives_interval=1 tcp_user_timeout=10000";
 
+/// Returns the nodes between which the volume moves: workers, and managers if there are too few.
+fn nodes(run: &Run) -> Vec<&str> {
+    let mut nodes = run.nodes();
+    nodes.rotate_left(MANAGERS.len());
+    nodes.truncate(NODE_COUNT);
+    nodes
+}
+
 pub fn deploy(run: &Run) {
     run.load_image("m1", &postgres(), "postgres:test");
-    for node in NODES {
+    for node in nodes(run) {
         run.load_image(node, &postgres(), "postgres:test");
         run.ctl("m1", &format!("node update --label-add db=yes {node}")).unwrap();
     }
@@ -98,7 +107,7 @@ pub fn wait_available(run: &Run) {
 pub fn move_volume(run: &Run) {
     while run.pause(MOVE_INTERVAL) {
         let Some(source) = current_node(run) else { continue };
-        let others: Vec<&str> = NODES.into_iter().filter(|node| *node != source).collect();
+        let others: Vec<&str> = nodes(run).into_iter().filter(|node| *node != source).collect();
         let destination = run.pick(&others, Kind::Move);
         run.log(&format!("moving the volume from {source} to {destination}"));
 

@@ -1,98 +1,231 @@
-//! The fault injector. It injects one fault at a time, so the managers keep their quorum.
+//! The fault injector. In each round it injects one fault or two, checks the diagnosis, heals them
+//! and waits for the recovery. Two faults never take down two managers.
 
 use std::time::Duration;
 
 use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use swarm_lab::{Fault, FaultKind, HostState};
 
-use crate::database;
 use crate::https::HttpsClient;
+use crate::options::Faults;
 use crate::report::Invariant;
 use crate::run::{LONG_LIVED_NODES, Run};
+use crate::scenario::{self, Scenario, Target};
+use crate::table::Observation;
 use crate::timeline::Cause;
+use crate::{database, diagnosis};
 
-const CAUSES: [Cause; 3] = [Cause::Reboot, Cause::Kill, Cause::Partition];
 /// Longest delay between a recovery and the next fault.
 const MAX_INTERVAL: Duration = Duration::from_secs(25);
 /// Longest delay before a killed daemon restarts, as under a service manager.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(3);
-/// Longest partition or power failure. The managers mark the node down in about half of them.
-const MAX_HOST_OUTAGE: Duration = Duration::from_secs(25);
+/// Longest time before the diagnosis of any other fault is checked. It lasts until that ends.
+const MAX_DURATION: Duration = Duration::from_secs(15);
+/// Delay between the faults, and their duration, in a run that measures each alone.
+const MEASURED_DURATION: Duration = Duration::from_secs(8);
+
+/// A scenario on specific nodes.
+struct Planned {
+    scenario: Scenario,
+    fault: Fault,
+    nodes: Vec<String>,
+}
 
 /// Injects faults until the run ends.
 pub fn inject(run: &Run, client: &HttpsClient) {
     let mut rng = StdRng::seed_from_u64(run.options.seed);
-    for cause in CAUSES.into_iter().cycle() {
-        if !run.pause(MAX_INTERVAL.mul_f64(rng.random_range(0.1..1.0))) {
+    let is_measuring = run.options.faults == Faults::Single;
+    let mut scenarios = scenario::all();
+    scenarios.shuffle(&mut rng);
+
+    for scenario in scenarios.iter().cycle() {
+        let mut interval = MAX_INTERVAL.mul_f64(rng.random_range(0.1..1.0));
+        let mut duration = MAX_DURATION.mul_f64(rng.random_range(0.0..1.0));
+        if is_measuring {
+            interval = MEASURED_DURATION;
+            duration = MEASURED_DURATION;
+        }
+        if scenario.kind == FaultKind::Kill {
+            duration = MAX_RESTART_DELAY.mul_f64(rng.random_range(0.0..1.0));
+        }
+
+        if let Some(manager) = snapshot_source(scenario) {
+            run.cluster.lab().snapshot(manager).expect("failed to save the disk");
+        }
+        if !run.pause(interval) {
             break;
         }
 
-        let node = select_victim(run, cause, &mut rng);
-        let limit = if cause == Cause::Kill { MAX_RESTART_DELAY } else { MAX_HOST_OUTAGE };
-        let duration = limit.mul_f64(rng.random_range(0.0..1.0));
-        let database_node = database::current_node(run);
-        let start = run.now();
-
-        run.log(&format!("{cause:?} of {node} for {duration:.1?}"));
-        let recover = || {
-            run.pause(duration);
-            repair(run, cause, &node);
-            wait_recovered(run, client, &node);
-        };
-        run.outage(cause, &node, || apply(run, cause, &node), recover);
-
-        // Clients of the database may fail for as long as it is down with its host. After a kill of
-        // the daemon, the container keeps running.
-        let had_database =
-            [database_node, database::current_node(run)].contains(&Some(node.clone()));
-        if cause != Cause::Kill && had_database {
-            database::wait_available(run);
-            run.add_outage(Cause::DatabaseDown, &node, start..run.now());
+        let Some(first) = plan(run, scenario, None, &mut rng) else { continue };
+        let mut round = vec![first];
+        if !is_measuring
+            && rng.random_bool(0.5)
+            && let Some(other) = scenarios.choose(&mut rng)
+            && can_combine(scenario, other)
+            && let Some(second) = plan(run, other, round.first(), &mut rng)
+        {
+            round.push(second);
         }
-        run.log(&format!("{node} has recovered"));
+        run_round(run, client, &round, duration);
     }
 }
 
-/// Selects the leader or the database's node for a quarter of the faults each, and otherwise any
-/// node.
-fn select_victim(run: &Run, cause: Cause, rng: &mut StdRng) -> String {
-    let mut candidates = run.nodes();
-    candidates.retain(|node| cause == Cause::Partition || !LONG_LIVED_NODES.contains(node));
-    let any = candidates[rng.random_range(0..candidates.len())];
+/// Returns the manager that the scenario reverts, whose disk must be saved some time before.
+fn snapshot_source(scenario: &Scenario) -> Option<&'static str> {
+    (scenario.kind == FaultKind::RevertDisk).then_some("m3")
+}
 
+/// A kill must stay brief, and the other two have fixed victims.
+fn can_combine(first: &Scenario, second: &Scenario) -> bool {
+    let is_exclusive =
+        |scenario: &Scenario| matches!(scenario.kind, FaultKind::Kill | FaultKind::LoseQuorum);
+    !is_exclusive(first)
+        && !is_exclusive(second)
+        && snapshot_source(second).is_none()
+        && first.kind != second.kind
+}
+
+/// Selects the nodes for a scenario. Returns `None` if none can have it in addition to `other`.
+fn plan(
+    run: &Run,
+    scenario: &Scenario,
+    other: Option<&Planned>,
+    rng: &mut StdRng,
+) -> Option<Planned> {
+    let hosts = match snapshot_source(scenario) {
+        Some(manager) => vec![manager.to_owned()],
+        None if scenario.kind == FaultKind::LoseQuorum => Vec::new(),
+        None => vec![select_victim(run, &candidates(run, scenario, other), rng)?],
+    };
+
+    let fault = Fault { kind: scenario.kind.clone(), hosts };
+    let nodes = run.cluster.lab().affected_hosts(&fault).expect("the nodes should exist");
+    Some(Planned { scenario: scenario.clone(), fault, nodes })
+}
+
+fn candidates<'a>(run: &'a Run, scenario: &Scenario, other: Option<&Planned>) -> Vec<&'a str> {
+    let is_manager = |node: &str| node.starts_with('m');
+    let mut candidates = run.nodes();
+    candidates.retain(|node| match scenario.target {
+        Target::Any => true,
+        Target::Manager => is_manager(node),
+        Target::Worker => !is_manager(node),
+    });
+    if scenario.restarts_daemon() {
+        candidates.retain(|node| !LONG_LIVED_NODES.contains(node));
+    }
+
+    let Some(other) = other else { return candidates };
+    candidates.retain(|node| !other.nodes.iter().any(|taken| taken == node));
+
+    let are_harmful = ![scenario.cause, other.scenario.cause].contains(&Cause::Harmless);
+    if are_harmful && other.nodes.iter().any(|node| is_manager(node)) {
+        candidates.retain(|node| !is_manager(node));
+    }
+    candidates
+}
+
+/// Selects the leader or the database's node for a quarter of the faults each, and otherwise any
+/// candidate.
+fn select_victim(run: &Run, candidates: &[&str], rng: &mut StdRng) -> Option<String> {
+    let any = (*candidates.choose(rng)?).to_owned();
     let preferred = match rng.random_range(0..4_u8) {
         0 => run.cluster.leader("m1").ok(),
         1 => database::current_node(run),
         _ => None,
     };
-    preferred.filter(|node| candidates.contains(&node.as_str())).unwrap_or_else(|| any.to_owned())
+    Some(preferred.filter(|node| candidates.contains(&node.as_str())).unwrap_or(any))
 }
 
-fn apply(run: &Run, cause: Cause, node: &str) {
-    let lab = run.cluster.lab();
-    let result = match cause {
-        Cause::Kill => lab.kill(node),
-        Cause::Partition => lab.partition(&[vec![node.to_owned()]]),
-        _ => lab.power_off(node),
-    };
-    result.expect("failed to inject the fault");
-}
+fn run_round(run: &Run, client: &HttpsClient, round: &[Planned], duration: Duration) {
+    let database_node = database::current_node(run);
+    let start = run.now();
 
-fn repair(run: &Run, cause: Cause, node: &str) {
-    let lab = run.cluster.lab();
-    // Booting a host also starts the other daemons, which would hide that one has exited.
-    for status in lab.status().expect("failed to inspect the lab") {
-        let name = &status.host.name;
-        if name != node && status.state == swarm_lab::HostState::Stopped {
-            run.violate(Invariant::Recovery, format!("the daemon of {name} has exited"));
+    let mut outages = Vec::new();
+    for Planned { scenario, fault, nodes } in round {
+        run.log_fault(&format!("injecting {fault}"));
+        let added: Vec<usize> =
+            nodes.iter().map(|node| run.begin_outage(scenario.cause, node)).collect();
+        run.cluster.lab().inject(fault).expect("failed to inject the fault");
+        run.mark_injected(&added);
+        outages.extend(added);
+    }
+
+    let injected_at = run.now();
+    run.pause(duration);
+    let diagnoses = diagnose(run, round, injected_at);
+
+    run.log_fault("healing");
+    heal(run, round);
+    for node in round.iter().flat_map(|planned| &planned.nodes) {
+        wait_recovered(run, client, node);
+    }
+    run.end_outages(&outages);
+    let recovered_at = run.now();
+
+    // Clients of the database may fail for as long as it is down with its host. After a kill of
+    // the daemon, the container keeps running.
+    let database_nodes = [database_node, database::current_node(run)];
+    for planned in round.iter().filter(|planned| planned.scenario.cause == Cause::NodeDown) {
+        if database_nodes.contains(&planned.nodes.first().cloned()) {
+            database::wait_available(run);
+            run.add_outage(Cause::DatabaseDown, &planned.nodes[0], start..run.now());
         }
     }
 
-    let result = if cause == Cause::Partition { lab.heal_all() } else { lab.up(&|_| {}) };
-    result.expect("failed to repair the fault");
+    run.require(Invariant::Diagnosis, "doctor is silent after the recovery", || {
+        run.ctl("m1", "doctor")
+    });
+    run.log_fault("recovered");
+
+    if let ([planned], [codes]) = (round, diagnoses.as_slice()) {
+        run.report.lock().observations.push(Observation {
+            fault: planned.scenario.name(),
+            nodes: planned.nodes.clone(),
+            period: start..recovered_at,
+            injected_at,
+            codes: codes.clone(),
+        });
+    }
 }
 
-/// Waits until the node is ready, reaches the managers and serves the routes.
+/// Checks the diagnosis of each fault, and returns the codes that `doctor` has for it.
+fn diagnose(run: &Run, round: &[Planned], since: Duration) -> Vec<Vec<String>> {
+    let faulty: Vec<&str> =
+        round.iter().flat_map(|planned| &planned.nodes).map(String::as_str).collect();
+
+    let mut diagnoses = Vec::new();
+    for Planned { scenario, fault, nodes } in round {
+        // A service manager would not wait for `doctor` before it restarts the daemon.
+        if scenario.kind == FaultKind::Kill {
+            diagnoses.push(Vec::new());
+            continue;
+        }
+
+        let name = fault.to_string();
+        let codes = diagnosis::check(run, &name, scenario.expected, nodes, &faulty, since);
+        run.log_fault(&format!("doctor reports {codes:?} for {name}"));
+        diagnoses.push(codes);
+    }
+    diagnoses
+}
+
+fn heal(run: &Run, round: &[Planned]) {
+    let lab = run.cluster.lab();
+    lab.heal_all().expect("failed to heal the faults");
+
+    let hosts = lab.status().expect("failed to inspect the lab");
+    for status in hosts.iter().filter(|status| status.state == HostState::Stopped) {
+        let name = &status.host.name;
+        let faults: Vec<String> = round.iter().map(|planned| planned.fault.to_string()).collect();
+        run.violate(Invariant::Recovery, format!("the daemon of {name} exited during {faults:?}"));
+        lab.start(name).expect("failed to start the daemon");
+    }
+}
+
+/// Waits until the node is ready, reaches the managers and serves the routes and ports.
 fn wait_recovered(run: &Run, client: &HttpsClient, node: &str) {
     run.require(Invariant::Recovery, &format!("{node} recovers"), || {
         run.ctl(node, "version")?;
@@ -104,6 +237,7 @@ fn wait_recovered(run: &Run, client: &HttpsClient, node: &str) {
         if !nodes.lines().all(is_ready) {
             return Err(nodes);
         }
+        crate::mesh::probe(run, node)?;
         client.probe(run, node)
     });
 }

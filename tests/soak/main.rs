@@ -1,9 +1,10 @@
-//! Soak test: a cluster of real daemons runs a mixed workload while daemons are killed, nodes are
-//! partitioned and hosts are rebooted. Invoked by `cargo xtask soak`. Requires root and the
-//! binaries in `SWARM_BIN_DIR`.
+//! Soak test: a cluster of real daemons runs a mixed workload under the faults of the lab's catalog.
+//! Invoked by `cargo xtask soak`. Requires root and the binaries in `SWARM_BIN_DIR`.
 //!
-//! - [`https`], [`database`], [`ledger`], [`release`]: the workloads.
-//! - [`fault`]: the fault injector.
+//! - [`https`], [`mesh`], [`database`], [`ledger`], [`register`], [`singleton`], [`release`]: the
+//!   workloads.
+//! - [`scenario`], [`fault`]: the faults, and their injector.
+//! - [`diagnosis`]: the checks of `doctor` during a fault. [`table`]: the cost of each fault.
 //! - [`timeline`]: outages, and the failures that they explain.
 //! - [`usage`], [`trend`]: resource usage and its growth.
 //! - [`audit`]: the checks after the run.
@@ -13,27 +14,40 @@
 
 mod audit;
 mod database;
+mod diagnosis;
 mod fault;
+#[path = "../sim/src/history.rs"]
+mod history;
 mod https;
 mod ledger;
+mod mesh;
 mod options;
+mod register;
 mod release;
 mod report;
 mod run;
+mod scenario;
+mod singleton;
+mod table;
 mod timeline;
 mod trend;
 mod usage;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
-use support::{Cluster, busybox, workspace};
+use support::{Cluster, busybox, eventually, workspace};
 use swarm_lab::Lab;
 
 use crate::https::HttpsClient;
 use crate::options::Options;
+use crate::register::Registers;
 use crate::release::Releases;
 use crate::run::Run;
+use crate::timeline::Kind;
 
+/// Size of each node's disk in MiB. The disk faults need a separate one.
+const DISK_SIZE: &str = "4096";
 const USAGE_EXIT_CODE: u8 = 2;
 const INTERRUPTED_EXIT_CODE: i32 = 130;
 
@@ -48,12 +62,14 @@ fn main() -> ExitCode {
     };
 
     println!("soak {options}");
-    let cluster = Cluster::new(3, options.nodes - 3);
+    let cluster = Cluster::with_network(3, options.nodes - 3, &["--disk-size", DISK_SIZE]);
     println!("lab: {}", cluster.lab().dir().display());
     remove_on_interrupt(cluster.lab().clone());
 
     let mut run = Run::new(cluster, options);
-    soak(&mut run);
+    if catch_unwind(AssertUnwindSafe(|| soak(&mut run))).is_err() {
+        run.violate(report::Invariant::Progress, "the test has panicked; see above".into());
+    }
 
     let dir = workspace().join("target/soak").join(options.seed.to_string());
     let report = run.report.lock();
@@ -73,12 +89,15 @@ fn soak(run: &mut Run) {
     let baseline = usage::measure_all(run);
 
     run.ctl("m1", "network create net").unwrap();
-    let idle = "--stop-signal KILL busybox sleep 1000000";
-    run.ctl("m1", &format!("service create -d --name client --network net --mode global {idle}"))
-        .unwrap();
+    mesh::deploy(run);
+    singleton::deploy(run);
+    let registers = Registers::deploy(run);
     database::deploy(run);
     let releases = Releases::deploy(run);
     let client = HttpsClient::new(run);
+    for node in run.nodes() {
+        eventually("the ports are served", || mesh::probe(run, node));
+    }
 
     run.begin();
     let run = &*run;
@@ -87,6 +106,14 @@ fn soak(run: &mut Run) {
             let client = &client;
             scope.spawn(move || client.send_requests(run, index));
         }
+        for _ in 0..mesh::CLIENTS {
+            scope.spawn(|| mesh::send_requests(run, Kind::Port));
+            scope.spawn(|| mesh::send_requests(run, Kind::Vip));
+        }
+        for _ in 0..register::CLIENTS {
+            scope.spawn(|| registers.operate(run));
+        }
+        scope.spawn(|| singleton::watch(run));
         scope.spawn(|| fault::inject(run, &client));
         scope.spawn(|| ledger::write(run));
         scope.spawn(|| database::move_volume(run));
@@ -100,6 +127,7 @@ fn soak(run: &mut Run) {
     run.log("checking the final state");
     run.judge_requests();
     database::verify(run, &rows);
+    registers.verify(run);
     trend::judge(run, &samples);
     audit::check(run, &baseline);
 }

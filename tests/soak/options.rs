@@ -4,9 +4,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-const USAGE: &str = "usage: cargo xtask soak [--nodes N] [--duration D] [--seed S]";
-/// Three managers, and at least the workers between which the database moves.
-const NODES: RangeInclusive<u8> = 6..=50;
+const USAGE: &str =
+    "usage: cargo xtask soak [--nodes N] [--duration D] [--seed S] [--faults combined|single]";
+/// Three managers, and at least one worker.
+const NODES: RangeInclusive<u8> = 4..=50;
 /// A shorter run may not complete every kind of operation.
 const MIN_DURATION: Duration = Duration::from_secs(60);
 
@@ -16,12 +17,22 @@ pub struct Options {
     pub duration: Duration,
     /// Determines the sequence of faults, but not how they interleave with the workloads.
     pub seed: u64,
+    pub faults: Faults,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Faults {
+    /// Up to two at a time, with random timing.
+    Combined,
+    /// One at a time, with fixed timing, which gives a comparable row of the table for each.
+    Single,
 }
 
 impl Options {
     pub fn parse(args: &[String]) -> Result<Self, String> {
         let seed = u64::from(rand::random::<u32>());
-        let mut options = Self { nodes: 20, duration: Duration::from_secs(3600), seed };
+        let mut options =
+            Self { nodes: 20, duration: Duration::from_secs(3600), seed, faults: Faults::Combined };
         for pair in args.chunks(2) {
             let [name, value] = pair else {
                 return Err(format!("{} requires a value\n\n{USAGE}", pair[0]));
@@ -39,6 +50,9 @@ impl Options {
                         duration.ok_or_else(|| invalid("at least 1m, as in 90s, 10m or 2h"))?;
                 }
                 "--seed" => options.seed = value.parse().map_err(|_| invalid("a number"))?,
+                "--faults" if value == "combined" => options.faults = Faults::Combined,
+                "--faults" if value == "single" => options.faults = Faults::Single,
+                "--faults" => return Err(invalid("combined or single")),
                 _ => return Err(format!("unknown option {name}\n\n{USAGE}")),
             }
         }
@@ -48,8 +62,13 @@ impl Options {
 
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, duration, seed } = self;
-        write!(f, "--nodes {nodes} --duration {}s --seed {seed}", duration.as_secs())
+        let Self { nodes, duration, seed, faults } = self;
+        let faults = if *faults == Faults::Single { "single" } else { "combined" };
+        write!(
+            f,
+            "--nodes {nodes} --duration {}s --seed {seed} --faults {faults}",
+            duration.as_secs()
+        )
     }
 }
 
@@ -79,7 +98,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_options() {
-        for line in ["--nodes 5", "--duration 59s", "--duration 90", "--seed", "--fast 1"] {
+        for line in ["--nodes 3", "--duration 59s", "--duration 90", "--seed", "--fast 1"] {
             assert!(parse(line).is_err(), "{line}");
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use support::GitServer;
 
 use crate::https::{HOSTS, HttpsClient};
+use crate::mesh::WEB_PORT;
 use crate::report::Invariant;
 use crate::run::Run;
 use crate::timeline::Kind;
@@ -49,7 +50,9 @@ impl Releases {
         let releases = Self { git: GitServer::start(&run.cluster, "m1") };
         releases.build(run, "m1", 0).unwrap();
         let replicas = run.options.nodes / 2 + 1;
-        let create = format!("service create -q {WEB_FLAGS} --replicas {replicas} soak/web:0");
+        let create = format!(
+            "service create -q {WEB_FLAGS} -p {WEB_PORT}:80 --replicas {replicas} soak/web:0"
+        );
         run.ctl("m1", &create).unwrap();
 
         releases.git.write("token", GitServer::CREDENTIALS);

@@ -6,6 +6,7 @@ use std::{fmt, fs, io};
 
 use swarm_lab::Lab;
 
+use crate::table::{self, Observation};
 use crate::timeline::{Cause, Kind, Outage, Request};
 
 /// Number of violations that are listed for each invariant.
@@ -14,6 +15,9 @@ const MAX_LISTED: usize = 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Invariant {
     Durability,
+    Linearizability,
+    Exclusion,
+    Diagnosis,
     Availability,
     Progress,
     Recovery,
@@ -21,8 +25,11 @@ pub enum Invariant {
     Cleanup,
 }
 
-const INVARIANTS: [(Invariant, &str); 6] = [
+const INVARIANTS: [(Invariant, &str); 9] = [
     (Invariant::Durability, "No acknowledged write is lost"),
+    (Invariant::Linearizability, "Reads and conditional updates are linearizable"),
+    (Invariant::Exclusion, "The singleton never runs twice"),
+    (Invariant::Diagnosis, "doctor names each fault in time, and nothing else"),
     (Invariant::Availability, "No request fails, unless a fault interrupts it"),
     (Invariant::Progress, "Every build, update, sync and volume move completes"),
     (Invariant::Recovery, "No process crashes, and the cluster recovers from every fault"),
@@ -36,6 +43,11 @@ pub struct Report {
     /// Lines with the measured figures.
     pub figures: Vec<String>,
     pub events: Vec<String>,
+    /// The events that concern faults and violations.
+    pub timeline: Vec<String>,
+    pub observations: Vec<Observation>,
+    /// The table of the observations, in Markdown.
+    pub table: String,
     /// The resource samples as CSV.
     pub samples: String,
 }
@@ -47,7 +59,10 @@ impl Report {
 
     /// Summarizes the requests, and records a violation for each failure that no outage explains.
     pub fn add_requests(&mut self, requests: &[Request], outages: &[Outage]) {
-        for cause in [Cause::Kill, Cause::Partition, Cause::Reboot, Cause::DatabaseDown] {
+        self.table = table::format(&self.observations, requests);
+
+        use Cause::{DatabaseDown, Harmless, Kill, NoQuorum, NodeDown};
+        for cause in [Kill, NodeDown, NoQuorum, Harmless, DatabaseDown] {
             let count = outages.iter().filter(|outage| outage.cause == cause).count();
             self.figures.push(format!("{cause:?}: {count} times"));
         }
@@ -85,6 +100,7 @@ impl Report {
         fs::create_dir_all(dir)?;
         fs::write(dir.join("report.txt"), self.to_string())?;
         fs::write(dir.join("events.txt"), self.events.join("\n"))?;
+        fs::write(dir.join("faults.md"), &self.table)?;
         fs::write(dir.join("samples.csv"), &self.samples)?;
 
         for host in lab.hosts() {
@@ -104,7 +120,11 @@ fn percentiles(latencies: &mut [Duration]) -> String {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.figures.join("\n"))?;
+        writeln!(f, "{}\n\n{}", self.figures.join("\n"), self.table)?;
+        if !self.has_passed() {
+            writeln!(f, "Timeline:\n{}\n", self.timeline.join("\n"))?;
+        }
+
         for (invariant, description) in INVARIANTS {
             let violations: Vec<_> = self.violations.iter().filter(|v| v.0 == invariant).collect();
             match violations.len() {

@@ -11,8 +11,8 @@ use crate::options::Options;
 use crate::report::{Invariant, Report};
 use crate::timeline::{Cause, Kind, Outage, Request};
 
-const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
-/// Nodes that are partitioned but never restarted, because a restart would hide a leak.
+pub const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
+/// Nodes that have faults but are never restarted, because a restart would hide a leak.
 pub const LONG_LIVED_NODES: [&str; 2] = ["m1", "w1"];
 /// Time within which an operation must succeed, or a node must recover. It spans several faults.
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -67,8 +67,14 @@ impl Run {
         self.report.lock().events.push(line);
     }
 
+    /// Logs an event of the fault injector, which a failed run prints again as its timeline.
+    pub fn log_fault(&self, event: &str) {
+        self.log(event);
+        self.report.lock().timeline.push(format!("{:7.1}s {event}", self.now().as_secs_f64()));
+    }
+
     pub fn violate(&self, invariant: Invariant, detail: String) {
-        self.log(&format!("VIOLATION: {detail}"));
+        self.log_fault(&format!("VIOLATION: {detail}"));
         self.report.lock().violations.push((invariant, detail));
     }
 
@@ -88,9 +94,12 @@ impl Run {
         available
     }
 
-    /// Returns a random available candidate. Only one node is down at a time.
+    /// Returns a random available candidate, or any if none is available.
     pub fn pick<'a>(&self, candidates: &[&'a str], kind: Kind) -> &'a str {
-        let available = self.available(candidates, kind);
+        let mut available = self.available(candidates, kind);
+        if available.is_empty() {
+            available = candidates.to_vec();
+        }
         available[rand::random_range(0..available.len())]
     }
 
@@ -165,12 +174,28 @@ impl Run {
 
     /// Records an outage that lasts from the start of `inject` to the end of `recover`.
     pub fn outage(&self, cause: Cause, node: &str, inject: impl FnOnce(), recover: impl FnOnce()) {
-        let start = self.now();
-        let index = self.add_outage(cause, node, start..Duration::MAX);
+        let outage = [self.begin_outage(cause, node)];
         inject();
-        self.outages.lock()[index].injected_at = self.now();
+        self.mark_injected(&outage);
         recover();
-        self.outages.lock()[index].period.end = self.now();
+        self.end_outages(&outage);
+    }
+
+    /// Records an outage that starts now, and returns its index.
+    pub fn begin_outage(&self, cause: Cause, node: &str) -> usize {
+        self.add_outage(cause, node, self.now()..Duration::MAX)
+    }
+
+    pub fn mark_injected(&self, indexes: &[usize]) {
+        for index in indexes {
+            self.outages.lock()[*index].injected_at = self.now();
+        }
+    }
+
+    pub fn end_outages(&self, indexes: &[usize]) {
+        for index in indexes {
+            self.outages.lock()[*index].period.end = self.now();
+        }
     }
 
     /// Records an outage, and returns its index.

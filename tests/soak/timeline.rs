@@ -4,12 +4,21 @@
 use std::ops::Range;
 use std::time::Duration;
 
+/// Time after a fault within which traffic through healthy nodes must succeed again.
+const TRAFFIC_RECOVERY: Duration = Duration::from_secs(2);
+/// The same for API calls.
+const API_RECOVERY: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// The daemon is killed. Containers and the proxy keep running.
+    /// The daemon restarts. Containers and the proxy keep running.
     Kill,
-    Partition,
-    Reboot,
+    /// The node may not serve anything.
+    NodeDown,
+    /// The daemon is killed, together with a majority of the managers.
+    NoQuorum,
+    /// The fault must not fail any request.
+    Harmless,
     /// The database's only task is down, because its volume moves or its host is lost.
     DatabaseDown,
 }
@@ -27,6 +36,10 @@ pub struct Outage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Https,
+    /// A request to a published port.
+    Port,
+    /// A request from a task to a virtual IP.
+    Vip,
     /// A connection to the database, with a batch of transactions.
     Sql,
     /// A single call to the cluster API.
@@ -39,8 +52,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Https,
+        Self::Port,
+        Self::Vip,
         Self::Sql,
         Self::Api,
         Self::Build,
@@ -49,6 +64,11 @@ impl Kind {
         Self::Move,
         Self::Prune,
     ];
+
+    /// Returns whether this is a request to a replicated service.
+    pub fn is_traffic(self) -> bool {
+        matches!(self, Self::Https | Self::Port | Self::Vip)
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -65,9 +85,9 @@ impl Outage {
     /// balancer does.
     pub fn disables_node_for(&self, kind: Kind) -> bool {
         match self.cause {
-            Cause::Kill => !matches!(kind, Kind::Https | Kind::Sql),
-            Cause::Partition | Cause::Reboot => true,
-            Cause::DatabaseDown => false,
+            Cause::Kill | Cause::NoQuorum => !kind.is_traffic() && kind != Kind::Sql,
+            Cause::NodeDown => true,
+            Cause::Harmless | Cause::DatabaseDown => false,
         }
     }
 
@@ -83,7 +103,11 @@ impl Outage {
 
         let is_affected = match request.kind {
             // The client does not know which task or leader had a request that was in flight.
-            Kind::Https | Kind::Api => request.node == self.node || start < self.injected_at,
+            Kind::Https | Kind::Port | Kind::Vip => {
+                request.node == self.node || start < self.injected_at + TRAFFIC_RECOVERY
+            }
+            Kind::Api | Kind::Build if self.cause == Cause::NoQuorum => true,
+            Kind::Api => request.node == self.node || start < self.injected_at + API_RECOVERY,
             Kind::Sql | Kind::Build => request.node == self.node,
             // These involve several nodes. They are retried, and must succeed eventually.
             Kind::Update | Kind::Sync | Kind::Move | Kind::Prune => true,
@@ -100,15 +124,19 @@ mod tests {
     fn outage_explains_only_the_requests_that_it_interrupts() {
         let at = Duration::from_secs;
         for (cause, kind, node, start, end, expected) in [
-            (Cause::Reboot, Kind::Https, "w1", 9, 12, true),
-            (Cause::Reboot, Kind::Https, "w1", 12, 13, false),
-            (Cause::Reboot, Kind::Https, "w2", 12, 13, true),
-            (Cause::Reboot, Kind::Https, "w2", 8, 9, false),
-            (Cause::Partition, Kind::Https, "w2", 20, 21, false),
-            (Cause::Partition, Kind::Sql, "w1", 9, 12, false),
+            (Cause::NodeDown, Kind::Https, "w1", 9, 12, true),
+            (Cause::NodeDown, Kind::Port, "w1", 12, 13, true),
+            (Cause::NodeDown, Kind::Https, "w1", 13, 14, false),
+            (Cause::Harmless, Kind::Vip, "w2", 12, 13, false),
+            (Cause::NoQuorum, Kind::Api, "m1", 18, 19, true),
+            (Cause::NoQuorum, Kind::Port, "w2", 12, 13, false),
+            (Cause::NodeDown, Kind::Https, "w2", 12, 13, true),
+            (Cause::NodeDown, Kind::Https, "w2", 8, 9, false),
+            (Cause::NodeDown, Kind::Https, "w2", 20, 21, false),
+            (Cause::NodeDown, Kind::Sql, "w1", 9, 12, false),
             (Cause::Kill, Kind::Https, "w2", 9, 12, false),
             (Cause::Kill, Kind::Api, "w2", 12, 13, true),
-            (Cause::Kill, Kind::Api, "w1", 12, 13, false),
+            (Cause::Kill, Kind::Api, "w1", 16, 17, false),
             (Cause::Kill, Kind::Move, "w1", 12, 13, true),
             (Cause::DatabaseDown, Kind::Sql, "w1", 12, 13, true),
             (Cause::DatabaseDown, Kind::Move, "w2", 12, 13, false),

@@ -142,15 +142,19 @@ fn wait_serving(cluster: &Cluster, step: &str, version: &str) {
     });
 
     for node in NODES {
-        eventually_within(TIMEOUT, &format!("{node} serves version {version} after {step}"), || {
-            for _ in 0..8 {
-                let body = get(&cluster.address(node), 8080)?;
-                if body.trim() != version {
-                    return Err(body);
+        eventually_within(
+            TIMEOUT,
+            &format!("{node} serves version {version} after {step}"),
+            || {
+                for _ in 0..8 {
+                    let body = get(&cluster.address(node), 8080)?;
+                    if body.trim() != version {
+                        return Err(body);
+                    }
                 }
-            }
-            Ok(())
-        });
+                Ok(())
+            },
+        );
     }
     println!("  serving after {step}");
 }

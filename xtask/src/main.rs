@@ -94,9 +94,9 @@ usage: cargo xtask COMMAND
                      Fuzz the parsers with libFuzzer (requires root)
   sim [--seed S] [--seeds N] [--scenario NAME] [--verbose]
                      Run managers in the simulator
-  soak [--nodes N] [--duration D] [--seed S]
-                     Run a mixed workload with kills, partitions and reboots, and check for
-                     lost writes, failed requests and leaks (default: 20 nodes, 1h)
+  soak [--nodes N] [--duration D] [--seed S] [--faults combined|single]
+                     Run a mixed workload with faults, and check for lost writes, failed
+                     requests, wrong diagnoses and leaks (default: 20 nodes, 1h)
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
                      smoke, limits, delegation, security, lan, engine, arm64
   vm e2e [--bin-dir DIR] [--pause] [PREFIX…]

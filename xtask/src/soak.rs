@@ -26,6 +26,7 @@ pub fn run(args: &[String]) -> Result<()> {
 /// little CPU time.
 pub fn run_on(bin_dir: &Path, args: &[String]) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
+    setup::tools::install(&["iptables"])?;
     let driver = Compiler::Rustc.build("--bin=soak")?.join("soak");
 
     let mut command = Command::new(driver);

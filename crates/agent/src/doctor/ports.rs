@@ -99,7 +99,8 @@ fn expected_open_ports(
     let peers: BTreeMap<&Id<Node>, _> =
         assignments.peers.iter().map(|(id, peer)| (&**id, peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
-    let next_peer = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready && !peer.translated);
+    let next_peer =
+        peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready && !peer.translated);
 
     let mut open = Vec::new();
     for endpoint in assignments.endpoints.values() {
