@@ -102,6 +102,7 @@ struct Shared {
     /// The peers without a direct tunnel.
     paths: watch::Sender<TunnelPaths>,
     floating: watch::Sender<floating::FloatingConfig>,
+    session_lost: Notify,
     /// Networks that have no table, so the data plane does not track them.
     on_demand: Mutex<BTreeMap<IdBuf<Network>, OnDemandNetwork>>,
     internal_network_ids: Mutex<BTreeSet<IdBuf<Network>>>,
@@ -208,6 +209,7 @@ impl Networks {
             host_network: watch::Sender::default(),
             paths: watch::Sender::default(),
             floating: watch::Sender::default(),
+            session_lost: Notify::new(),
             on_demand: Mutex::default(),
             internal_network_ids: Mutex::default(),
             ingress_network_id: Mutex::default(),

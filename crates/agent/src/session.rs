@@ -136,6 +136,9 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
                 () = cancel.cancelled() => return,
                 result = run_session(&config, &addr, &mut backoff) => {
                     let Err(status) = result;
+                    if config.state.borrow().connection.is_some() {
+                        config.networks.notify_session_lost();
+                    }
                     config.state.send_modify(|state| state.connection = None);
                     handle_rejection(&config, &status).await;
                     picker.record_failure(&addr, &status, Instant::now());

@@ -232,7 +232,7 @@ async fn kernel_vxlan_pair(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
 /// Runs the WireGuard tunnel of each host in a thread of this process.
 async fn start_tunnels(testbed: &Testbed) -> BenchResult<()> {
     let secret = TunnelSecret { epoch: 1, secret: [7; 32].into() };
-    let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers, is_relay: false };
+    let mesh = |peers| Mesh { secrets: vec![secret.clone()], peers };
     let mut peers = vec![];
     for (number, host) in testbed.hosts.iter().enumerate() {
         let keys = host.net.set_mesh(&mesh(vec![])).await?;

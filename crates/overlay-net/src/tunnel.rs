@@ -37,9 +37,6 @@ pub struct Mesh {
     pub secrets: Vec<Secret>,
     /// The other nodes, starting with the best relays.
     pub peers: Vec<MeshPeer>,
-    /// Whether other nodes may need this one as a relay. The tunnel process then runs even if this
-    /// node has no encrypted network.
-    pub is_relay: bool,
 }
 
 /// A peer in the WireGuard mesh.
@@ -140,8 +137,7 @@ impl Tunnel {
             }
 
             let desired = plan::desired_mesh(local, mesh, &keyring, now);
-            let is_relay = mesh.is_relay;
-            self.with_process(move |process| process.set_mesh(desired, is_relay)).await?;
+            self.with_process(move |process| process.set_mesh(desired)).await?;
         }
 
         Ok(keyring.keys.iter().map(KeyringEntry::node_key).collect())
@@ -151,13 +147,16 @@ impl Tunnel {
     pub async fn delete_keys(&self, records: &RecordStore) -> Result<()> {
         let mut keyring = self.keyring.lock().await;
         *keyring = Keyring::default();
-        records.delete_keyring().await?;
-        self.with_process(Process::remove_mesh).await
+        records.delete_keyring().await
     }
 
     /// Changes this node's address, which makes the process contact its peers.
     pub async fn set_address(&self, address: IpAddr) -> Result<()> {
         self.with_process(move |process| process.set_address(address)).await
+    }
+
+    pub async fn check_relays(&self) -> Result<()> {
+        self.with_process(Process::check_relays).await
     }
 
     /// Returns the paths once they differ from `known`. Without a process, all paths are direct.

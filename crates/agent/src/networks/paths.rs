@@ -25,7 +25,15 @@ impl Networks {
     pub(super) async fn watch_paths(&self) {
         loop {
             let known = self.shared.paths.borrow().clone();
-            let paths = self.shared.net.wait_for_paths(&known).await;
+            let paths = tokio::select! {
+                paths = self.shared.net.wait_for_paths(&known) => paths,
+                () = self.shared.session_lost.notified() => {
+                    if let Err(error) = self.shared.net.check_relays().await {
+                        tracing::debug!(%error, "failed to check the routes to relays");
+                    }
+                    continue;
+                }
+            };
             log_changes(&known, &paths);
 
             let affects_balancing = paths.unreachable != known.unreachable;
@@ -34,6 +42,12 @@ impl Networks {
                 self.shared.reapply.notify_one();
             }
         }
+    }
+
+    /// Reports that the session has ended. For an idle node behind NAT, that is the only sign of a
+    /// new public address, which its peers cannot find until it sends a packet.
+    pub(crate) fn notify_session_lost(&self) {
+        self.shared.session_lost.notify_one();
     }
 
     /// Returns the paths through relays, for the node's description.

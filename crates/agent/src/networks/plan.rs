@@ -152,14 +152,7 @@ pub fn wireguard_mesh(assignments: &Assignments, join_addresses: &[IpAddr]) -> M
     let mut peers: Vec<MeshPeer> = nodes.iter().copied().map(mesh_peer).collect();
     add_join_addresses(&mut peers[..manager_count], join_addresses);
 
-    Mesh { secrets, peers, is_relay: may_need_relay(&nodes) }
-}
-
-/// Returns whether two of the nodes may lack a direct path, because of NAT or their IP versions.
-fn may_need_relay(nodes: &[&PeerAssignment]) -> bool {
-    let is_ipv6 = |node: &&PeerAssignment| node.data_path_addr.parse::<Ipv6Addr>().is_ok();
-    let has_both_versions = nodes.iter().any(is_ipv6) && !nodes.iter().all(is_ipv6);
-    has_both_versions || (nodes.len() > 1 && nodes.iter().any(|node| node.translated))
+    Mesh { secrets, peers }
 }
 
 fn mesh_peer(peer: &PeerAssignment) -> MeshPeer {

@@ -84,6 +84,11 @@ impl NodeNet {
         self.inner.tunnel.status().await
     }
 
+    /// Contacts the preferred relays, in case a router has changed this node's public address.
+    pub async fn check_relays(&self) -> Result<()> {
+        self.inner.tunnel.check_relays().await
+    }
+
     /// Returns the peers without a direct tunnel, once they differ from `known`. Cancel safe.
     pub async fn wait_for_paths(&self, known: &Paths) -> Paths {
         self.inner.tunnel.wait_for_paths(known).await

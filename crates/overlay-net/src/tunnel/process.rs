@@ -26,8 +26,6 @@ pub(crate) struct Process {
     started_at: Instant,
     /// Desired mesh, or `None` until a manager has sent the peers.
     mesh: Option<DesiredMesh>,
-    /// Whether the process must run even without networks.
-    is_relay: bool,
     /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been
     /// applied yet.
     networks: BTreeMap<u32, Option<Network>>,
@@ -53,25 +51,25 @@ impl Process {
     /// Creates the reconciler. `restored_vnis` identifies the networks left by a previous daemon.
     pub fn new(instance: Instance<Request>, restored_vnis: Vec<u32>) -> Self {
         let networks = restored_vnis.into_iter().map(|vni| (vni, None)).collect();
-        Self { instance, started_at: Instant::now(), mesh: None, is_relay: false, networks }
+        Self { instance, started_at: Instant::now(), mesh: None, networks }
     }
 
-    pub fn set_mesh(&mut self, mesh: protocol::Mesh, is_relay: bool) -> Result<()> {
+    pub fn set_mesh(&mut self, mesh: protocol::Mesh) -> Result<()> {
         self.mesh = Some(DesiredMesh { digest: digest(&mesh), config: mesh });
-        self.is_relay = is_relay;
         self.reconcile().map(drop)
     }
 
     pub fn set_address(&mut self, address: IpAddr) -> Result<()> {
         let Some(mesh) = self.mesh.take() else { return Ok(()) };
-        self.set_mesh(protocol::Mesh { address, ..mesh.config }, self.is_relay)
+        self.set_mesh(protocol::Mesh { address, ..mesh.config })
     }
 
-    /// Forgets the peers and keys, and stops a process that runs only as a relay.
-    pub fn remove_mesh(&mut self) -> Result<()> {
-        self.mesh = None;
-        self.is_relay = false;
-        if self.networks.is_empty() { stop(&mut self.instance) } else { Ok(()) }
+    pub fn check_relays(&mut self) -> Result<()> {
+        // A process of another version would not understand the request.
+        if self.reconcile()?.is_some_and(|status| status.version == VERSION) {
+            request(&mut self.instance, &Request::CheckRelays)?;
+        }
+        Ok(())
     }
 
     /// Sets a network. `device` is the interface index and the namespace of its TAP device.
@@ -87,14 +85,11 @@ impl Process {
         self.reconcile().map(drop)
     }
 
-    /// Reconciles the process and returns its status. Returns `None` if the process is not needed,
-    /// and stops it.
+    /// Reconciles the process and returns its status. If there are no networks, stops the process
+    /// and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
-        if self.networks.is_empty() && !self.is_relay {
-            // After a restart of the daemon, the process may be a relay that is still in use.
-            if self.mesh.is_some() {
-                stop(&mut self.instance)?;
-            }
+        if self.networks.is_empty() {
+            stop(&mut self.instance)?;
             return Ok(None);
         }
 
@@ -245,7 +240,7 @@ mod tests {
         let mut process = Process::new(instance, vec![1, 2]);
         let (address, keys, peers) = (Ipv4Addr::LOCALHOST.into(), vec![], vec![]);
         process
-            .set_mesh(protocol::Mesh { port: 4790, address, vxlan_port: 4789, keys, peers }, false)
+            .set_mesh(protocol::Mesh { port: 4790, address, vxlan_port: 4789, keys, peers })
             .unwrap();
         let network =
             |vni| protocol::Network { vni, gateways: vec![], transit: false, members: vec![] };

@@ -28,6 +28,7 @@ use self::tap::Tap;
 use self::timers::Timers;
 use self::worker::Workers;
 use crate::counters::DropCounters;
+use crate::mesh::route::PREFERRED_RELAYS;
 use crate::mesh::{Mesh, Peer};
 use crate::network::Network;
 use crate::protocol::{self, NetworkStatus, Request, Status};
@@ -180,8 +181,7 @@ impl Process {
         }
     }
 
-    /// Like [`Self::check_route`], but only for a peer that has been in contact. Other nodes must
-    /// not be able to make this one report a peer that has no reason to answer.
+    /// Like [`Self::check_route`], but only for a peer that has been in contact.
     fn recheck_route(&self, peer: &Peer) {
         peer.routes().recheck();
         self.wake_timers();
@@ -220,6 +220,11 @@ impl Process {
     fn apply(&self, request: Request, file: Option<OwnedFd>) -> Result<(), RequestError> {
         match request {
             Request::Status | Request::WaitForPaths(_) => {}
+            Request::CheckRelays => {
+                for peer in self.config().mesh.peers().take(PREFERRED_RELAYS) {
+                    self.recheck_route(peer);
+                }
+            }
             Request::Mesh(mesh) => self.set_mesh(&mesh)?,
             Request::Network(network) => self.set_network(network),
             Request::RemoveNetwork { vni } => self.remove_network(vni),

@@ -24,6 +24,8 @@ pub enum Request {
     /// Responds when the paths differ from the given ones, or after a minute. Only the `paths` of
     /// the response are set.
     WaitForPaths(Paths),
+    /// Probes the preferred relays, which thereby learn this node's current public address.
+    CheckRelays,
     /// Configures the peers and keys.
     Mesh(Mesh),
     /// Creates or updates a network.

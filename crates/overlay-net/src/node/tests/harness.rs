@@ -164,10 +164,7 @@ impl TestCluster {
         for (number, host) in self.hosts.iter().enumerate() {
             let mut peers = peers.clone();
             peers.remove(number);
-            host.net
-                .set_mesh(&Mesh { secrets: vec![secret.clone()], peers, is_relay: false })
-                .await
-                .unwrap();
+            host.net.set_mesh(&Mesh { secrets: vec![secret.clone()], peers }).await.unwrap();
             let socket = host.config.run_dir.join("net/tunnel").join(SOCKET_NAME);
             let serve = move || {
                 let process_socket = socket.clone();

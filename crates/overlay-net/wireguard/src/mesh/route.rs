@@ -35,7 +35,7 @@ const HANDSHAKE_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_UPGRADE_INTERVAL: Duration = Duration::from_secs(16);
 /// Number of preferred relays that every search tries. It also tries one of the others.
-const PREFERRED_RELAYS: usize = 3;
+pub const PREFERRED_RELAYS: usize = 3;
 /// Number of probes whose answers are still accepted.
 const MAX_PENDING: usize = 64;
 
@@ -233,7 +233,7 @@ impl Routes {
         if self.rounds >= SEARCH_ROUND {
             // This includes the current route again, which makes up for a lossy link.
             routes.extend(self.all(relays));
-        } else if has_elapsed(self.upgrade_at, self.upgrade_interval, now) {
+        } else if has_session && has_elapsed(self.upgrade_at, self.upgrade_interval, now) {
             self.upgrade_at = Some(now);
             self.upgrade_interval = (self.upgrade_interval * 2).min(MAX_UPGRADE_INTERVAL);
             routes.extend(self.all(&[]).into_iter().filter(|route| self.is_better(*route)));
@@ -277,9 +277,14 @@ impl Routes {
     }
 
     fn interval(&self) -> Option<Duration> {
+        let is_relayed = self.current.is_some_and(|route| route.is_relayed);
         match self.rounds {
             1..UNREACHABLE_ROUND => Some(ROUND_INTERVAL),
             _ if self.needs_check => Some(CHECK_INTERVAL),
+            // A node serves as a relay only on a direct route, so look for one even when idle.
+            0 if is_relayed && self.upgrade_interval < MAX_UPGRADE_INTERVAL => {
+                Some(self.upgrade_interval)
+            }
             0 => None,
             UNREACHABLE_ROUND..SLOW_ROUND => Some(RECOVERY_INTERVAL),
             _ => Some(SLOW_RECOVERY_INTERVAL),

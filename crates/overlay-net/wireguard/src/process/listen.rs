@@ -66,9 +66,9 @@ pub(super) fn serve(
 
 fn spawn_connection(mut stream: UnixStream, process: Arc<Process>, stop_sender: Arc<PipeWriter>) {
     let result = spawn_thread("control", move || {
-        // EOF is expected when the daemon exits.
+        // The daemon disconnects when it exits, or stops waiting for a change of the paths.
         if let Err(error) = serve_requests(&mut stream, &process)
-            && error.kind() != io::ErrorKind::UnexpectedEof
+            && !swarm_supervisor::is_disconnected(&error)
         {
             tracing::warn!(%error, "failed to serve control request");
         }

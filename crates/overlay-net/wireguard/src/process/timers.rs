@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Process;
 use crate::frame::probe::{self, Probe};
-use crate::mesh::route::Round;
+use crate::mesh::route::{PREFERRED_RELAYS, Round};
 use crate::mesh::{Mesh, OVERHEAD, Peer};
 
 /// Timer interval. The timers of WireGuard have a resolution of one second, and handshakes are
@@ -78,6 +78,14 @@ impl<'a> Timers<'a> {
                 if let Some(message) = tunnel.lock().start_handshake(&mut out) {
                     self.send(peer, message);
                 }
+            }
+        }
+
+        // The peer may not know this node's key yet, and cannot start the handshake if this node is
+        // behind NAT. A check repeats it sooner than WireGuard would, which matters for relays.
+        for peer in self.mesh.peers().take(PREFERRED_RELAYS) {
+            if peer.best_tunnel().is_some_and(|tunnel| !tunnel.is_ready()) {
+                peer.routes().request_check();
             }
         }
     }

@@ -105,6 +105,22 @@ fn idle_peer_is_not_probed() {
 }
 
 #[test]
+fn idle_peer_leaves_its_relay_and_then_is_not_probed() {
+    for has_direct_route in [true, false] {
+        let mut simulation = Simulation::new();
+        simulation.run(1000, |route| route.is_relayed);
+        simulation.has_traffic = false;
+        simulation.run(30_000, |route| route.is_relayed || has_direct_route);
+        let expected = if has_direct_route { local() } else { relay() };
+        assert_eq!(simulation.routes.current(), Some(expected));
+
+        let before = simulation.probe_count;
+        simulation.run(60_000, |_| true);
+        assert_eq!(simulation.probe_count, before);
+    }
+}
+
+#[test]
 fn lossy_link_is_never_unreachable() {
     let mut simulation = Simulation::new();
     let mut random = StdRng::seed_from_u64(1);
