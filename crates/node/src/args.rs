@@ -52,7 +52,7 @@ pub struct Args {
     /// Listen address for cluster traffic (format: ADDRESS:PORT)
     #[arg(long, default_value = "0.0.0.0:2377", value_name = "ADDRESS:PORT")]
     pub listen_addr: String,
-    /// Address advertised to other nodes (default: the host's only address)
+    /// Address advertised to other nodes (default: that of the route to the managers)
     #[arg(long)]
     #[arg(value_name = "ADDRESS")]
     pub advertise_addr: Option<String>,

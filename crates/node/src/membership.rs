@@ -9,6 +9,7 @@ mod certificate;
 mod cleanup;
 mod enrollment;
 mod join;
+mod join_alias;
 mod key_store;
 mod leave;
 mod managers;

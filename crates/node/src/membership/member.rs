@@ -38,6 +38,7 @@ use crate::host::{Host, NO_CLUSTER, STOPPING};
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
+use crate::membership::join_alias;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
 use crate::server::cluster_port::ClusterPort;
@@ -148,10 +149,9 @@ impl Member {
         settings: Settings,
         listener: TcpListener,
     ) -> Result<Self> {
-        let mut credentials = Credentials::new(identity);
+        let credentials = Credentials::new(identity);
         if let Some(local) = own_addr(&settings) {
-            credentials =
-                credentials.with_local_addr(settings.advertise_addr.clone(), local.to_string());
+            credentials.set_alias(&settings.advertise_addr, Some(&local.to_string()));
         }
 
         let join_addresses = lookup_all(&settings.join_addrs).await;
@@ -268,6 +268,13 @@ impl Member {
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
             inner.cancel.run_until_cancelled(inner.forward_session()).await;
+        });
+
+        let inner = self.inner.clone();
+        self.tracker.spawn(async move {
+            let session = inner.agent.session();
+            let tracking = join_alias::maintain(&inner.credentials, &inner.managers, session);
+            inner.cancel.run_until_cancelled(tracking).await;
         });
 
         let inner = self.inner.clone();

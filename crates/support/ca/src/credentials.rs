@@ -2,6 +2,7 @@
 //! identity, so certificate renewal and root CA changes need no restart. Accepted connections are
 //! closed if the current root CAs no longer verify their certificates.
 
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +38,8 @@ pub struct Credentials {
     open_connections: OpenConnections,
     changes: watch::Sender<()>,
     fallback: SharedFallback,
-    /// This node's advertised address, and the local one that replaces it.
-    local_alias: Option<Arc<(String, String)>>,
+    /// See [`Self::set_alias`].
+    aliases: Arc<Mutex<HashMap<String, String>>>,
 }
 
 type SharedFallback = Arc<Mutex<Option<Arc<dyn Fallback>>>>;
@@ -63,22 +64,29 @@ impl Credentials {
             open_connections: OpenConnections::default(),
             changes: watch::Sender::new(()),
             fallback: Arc::default(),
-            local_alias: None,
+            aliases: Arc::default(),
         }
     }
 
-    /// Makes the channels to this node's `advertised` address connect to `local` instead. A host
-    /// behind NAT often cannot reach its own public address. Both are `host:port`.
-    pub fn with_local_addr(self, advertised: String, local: String) -> Self {
-        Self { local_alias: Some(Arc::new((advertised, local))), ..self }
+    /// Makes new channels to the `advertised` address connect to `reachable` instead, or no longer
+    /// if that is `None`. Both are `host:port`. With NAT, the address of a node depends on who calls
+    /// it. For example, a host often cannot reach its own public address.
+    pub fn set_alias(&self, advertised: &str, reachable: Option<&str>) {
+        let mut aliases = self.aliases.lock();
+        match reachable {
+            Some(reachable) => aliases.insert(advertised.to_owned(), reachable.to_owned()),
+            None => aliases.remove(advertised),
+        };
+    }
+
+    /// Returns a copy whose channels connect to exactly the given address.
+    pub fn without_aliases(&self) -> Self {
+        Self { aliases: Arc::default(), ..self.clone() }
     }
 
     /// Returns the address at which this node reaches `addr`.
-    fn dial_addr<'a>(&'a self, addr: &'a str) -> &'a str {
-        match self.local_alias.as_deref() {
-            Some((advertised, local)) if advertised == addr => local,
-            _ => addr,
-        }
+    fn dial_addr(&self, addr: &str) -> String {
+        self.aliases.lock().get(addr).map_or(addr, String::as_str).to_owned()
     }
 
     /// Returns the current identity.
@@ -156,7 +164,7 @@ impl Credentials {
             let current = fallback.lock().clone()?;
             current.attempt(&peer)
         };
-        lazy_channel(self.dial_addr(addr), node_id, move || credentials.client_tls(), make_attempt)
+        lazy_channel(&self.dial_addr(addr), node_id, move || credentials.client_tls(), make_attempt)
     }
 
     /// Like [`Self::peer_channel`], but never uses the fallback. Managers accept connections, so a
@@ -173,7 +181,7 @@ impl Credentials {
 
     fn channel_with_server_name(&self, addr: &str, name: &str) -> Result<Channel, CaError> {
         let credentials = self.clone();
-        connect_lazily(self.dial_addr(addr), name, move || credentials.client_tls())
+        connect_lazily(&self.dial_addr(addr), name, move || credentials.client_tls())
     }
 
     pub(crate) fn client_tls(&self) -> Result<ClientConfig, CaError> {

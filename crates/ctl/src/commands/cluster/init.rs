@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::NodeAvailability;
-use swarm_rpc::InitRequest;
+use swarm_rpc::{InitRequest, ListNodesRequest};
 use swarm_spec::data_path;
 use tokio::time::{Instant, sleep};
 
 use super::{Availability, Role, join_command, unlock_key, update};
 use crate::client::target::DaemonTarget;
-use crate::client::{Client, into_local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::output;
 
 /// Timeout for the first manager to become leader, which normally takes 1 to 2 seconds.
@@ -111,12 +111,41 @@ impl InitFlags {
              instructions.",
         )?;
 
+        if !self.advertise_addr.is_empty() {
+            warn_about_public_address(client).await?;
+        }
+
         if autolock_enabled {
             output::line("")?;
             unlock_key::print_key(client).await?;
         }
         Ok(())
     }
+}
+
+/// Points out an address that no interface has. It is either a cloud host's public address or a
+/// mistake, and the host cannot tell which.
+async fn warn_about_public_address(client: &Client) -> Result<()> {
+    // The only node describes itself shortly after the cluster starts to serve.
+    let deadline = Instant::now() + READY_TIMEOUT;
+    let description = loop {
+        let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+        let description = nodes.into_iter().find_map(|node| node.description);
+        match description.filter(|description| !description.data_path_addr.is_empty()) {
+            Some(description) => break description,
+            None if Instant::now() > deadline => return Ok(()),
+            None => sleep(POLL_INTERVAL).await,
+        }
+    };
+
+    if !description.public_addr.is_empty() {
+        output::diagnostic(format_args!(
+            "note: no interface has the address {}, so a router must translate it to {}; if it is \
+             wrong, run 'swarmctl leave --force' and initialize again",
+            description.public_addr, description.data_path_addr
+        ));
+    }
+    Ok(())
 }
 
 /// Waits until the new manager serves the control API.
