@@ -80,6 +80,7 @@ mod one_off;
 mod outcomes;
 mod package;
 mod parity;
+mod paths;
 mod placement;
 mod platforms;
 mod port_forward;

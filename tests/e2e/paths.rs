@@ -1,0 +1,135 @@
+//! Paths between nodes: NAT, relays, IPv6, changing addresses and dead tunnels.
+
+use std::collections::BTreeSet;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use support::{Cluster, Container, eventually};
+use swarm_overlay_net::kernel::capture::Capture;
+
+use crate::network::fetch_page;
+
+const WIREGUARD_PROCESS: &str = "swarmd-wireguard";
+
+/// Runs a web server on each of `nodes` on the network `net`, and returns the containers.
+fn start_web<const N: usize>(cluster: &Cluster, nodes: [&str; N], flags: &str) -> [Container; N] {
+    cluster.shell("m1", "swarmctl network create net").ok();
+    cluster.create_web("web", &format!("--network net --mode global {flags}"));
+    cluster.wait_running("m1", "web", N);
+    nodes.map(|node| cluster.wait_container("web", node))
+}
+
+fn wait_reachable(from: &Container, to: &Container) {
+    let address = to.address();
+    eventually("the remote task serves its page", || fetch_page(from, &address));
+}
+
+/// Waits until the output of a command on m1 contains all of `expected`.
+fn wait_output(cluster: &Cluster, command: &str, expected: &[&str]) {
+    eventually(&format!("{command} prints {expected:?}"), || {
+        let outcome = cluster.shell("m1", command);
+        let output = format!("{}{}", outcome.stdout, outcome.stderr);
+        if expected.iter().all(|text| output.contains(text)) { Ok(()) } else { Err(output) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn manager_relays_between_sites_with_the_same_address() {
+    let sites = [
+        "--site=m1:nat",
+        "--site=w1:symmetric,subnet=192.168.1.0/24",
+        "--site=w2:symmetric,subnet=192.168.1.0/24",
+    ];
+    let mut cluster = Cluster::with_network(1, 2, &sites);
+
+    // The manager runs no task, and cannot reach its own public address.
+    let public = cluster.address("m1");
+    cluster.run_on_host("m1", &format!("ip route add blackhole {public}")).ok();
+    cluster.lab().kill("m1").unwrap();
+    cluster.lab().start("m1").unwrap();
+    wait_output(&cluster, "swarmctl node inspect -f '{{.Status.State}}' m1", &["ready"]);
+    let [first, second] = start_web(&cluster, ["w1", "w2"], "--constraint node.role==worker");
+
+    let start_capture = || Capture::start(b"GET / HTTP");
+    let capture = cluster.lab().run_in_netns("m1", start_capture).unwrap().unwrap();
+    wait_reachable(&first, &second);
+    wait_reachable(&second, &first);
+    let captured = capture.finish();
+    assert!(captured.frames > 0 && captured.frames_with_marker == 0, "{captured:?}");
+
+    let verify = "swarmctl network verify --format '{{.From}} {{.To}} {{.PathMTU}} {{.Path}}' net";
+    wait_output(&cluster, verify, &["w1 w2 1390 relay m1", "w2 w1 1390 relay m1"]);
+    let inspect = "swarmctl node inspect --pretty w1";
+    wait_output(&cluster, inspect, &["192.168.1.10", &cluster.address("w1"), "to w2 through m1"]);
+
+    let renumbered = cluster.renumber("w1");
+    wait_reachable(&second, &first);
+    wait_output(&cluster, inspect, &[&renumbered]);
+
+    cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
+    cluster.create_idle("plain", "--network open --mode global --constraint node.role==worker");
+    cluster.wait_running("m1", "plain", 2);
+    wait_output(&cluster, "swarmctl network verify open", &["cannot cross the NAT"]);
+}
+
+/// Waits until the requests to the service's virtual IP succeed and reach exactly `count` tasks.
+fn wait_balanced(cluster: &Cluster, client: &Container, count: usize) {
+    let format = "{{(index .Endpoint.VirtualIPs 0).Addr}}";
+    let vip = cluster.ctl("m1", &["service", "inspect", "-f", format, "web"]).ok();
+    let (vip, _) = vip.split_once('/').unwrap();
+
+    eventually(&format!("the virtual IP selects {count} tasks"), || {
+        let pages = (0..6).map(|_| fetch_page(client, vip));
+        let pages = pages.collect::<Result<BTreeSet<String>, String>>()?;
+        if pages.len() == count { Ok(()) } else { Err(format!("{pages:?}")) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn tasks_outlive_dead_paths_and_address_changes() {
+    let mut cluster = Cluster::with_network(1, 2, &["--topology", "multihomed"]);
+    let [manager, first, second] = start_web(&cluster, ["m1", "w1", "w2"], "");
+    let task_ids = "swarmctl service ps -q web | sort";
+    let original_tasks = cluster.shell("m1", task_ids).ok();
+    wait_balanced(&cluster, &first, 3);
+
+    cluster.lab_command("fault", &["block-port", "w2", "udp"]).ok();
+    wait_balanced(&cluster, &first, 2);
+    wait_output(&cluster, "swarmctl doctor", &["path to w2", "no other node answers"]);
+    wait_output(&cluster, "swarmctl node ls", &["data path down"]);
+    cluster.lab_command("heal", &[]).ok();
+    wait_balanced(&cluster, &first, 3);
+
+    let hung = cluster.find_pid("w2", WIREGUARD_PROCESS).unwrap();
+    kill(Pid::from_raw(hung), Signal::SIGSTOP).unwrap();
+    wait_reachable(&first, &second);
+    assert_ne!(cluster.find_pid("w2", WIREGUARD_PROCESS), Ok(hung));
+
+    for (node, container) in [("w1", &first), ("m1", &manager)] {
+        let address = cluster.renumber(node);
+        wait_reachable(&second, container);
+        let inspect = format!("swarmctl node inspect -f '{{{{.Status.Addr}}}}' {node}");
+        wait_output(&cluster, &inspect, &[&address]);
+    }
+    wait_output(&cluster, "swarmctl doctor && echo succeeded", &["succeeded"]);
+    assert_eq!(cluster.shell("m1", task_ids).ok(), original_tasks);
+
+    // Without any address, the daemon still starts and names the remedy.
+    cluster.lab().kill("m1").unwrap();
+    cluster.run_on_host("m1", "ip address flush dev eth0").ok();
+    cluster.lab().start("m1").unwrap();
+    wait_output(&cluster, "swarmctl doctor", &["no longer assigned", "--advertise-addr"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn ipv6_only_hosts_form_a_cluster() {
+    let cluster = Cluster::with_network(1, 1, &["--topology", "ipv6"]);
+    let [manager, worker] = start_web(&cluster, ["m1", "w1"], "");
+    wait_reachable(&manager, &worker);
+
+    let verify = "swarmctl network verify --format '{{.From}} {{.PathMTU}} {{.Path}}' net";
+    wait_output(&cluster, verify, &["m1 1370 direct [fd", "w1 1370 direct [fd"]);
+}
