@@ -8,10 +8,7 @@ const ANY: &str = "0.0.0.0:2377";
 fn host(eth0: &[&str]) -> HostAddresses {
     let mut assigned = vec![("docker0".to_owned(), IpAddr::from([172, 17, 0, 1]))];
     assigned.extend(eth0.iter().map(|ip| ("eth0".to_owned(), ip.parse::<IpAddr>().unwrap())));
-    HostAddresses {
-        assigned,
-        routed: eth0.first().map(|ip| ip.parse().unwrap()),
-    }
+    HostAddresses { assigned, routed: eth0.first().map(|ip| ip.parse().unwrap()) }
 }
 
 fn request(listen: &str, advertise: &str, data_path: &str) -> RequestedAddresses {
