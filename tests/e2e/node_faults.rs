@@ -63,8 +63,8 @@ fn rebooted_worker_serves_without_a_manager() {
     let original = container_id(&cluster, "web.1");
 
     cluster.lab_command("kill", &["m1"]).ok();
-    cluster.lab().power_off("w1").expect("failed to power off");
-    cluster.lab_command("start", &["w1"]).ok();
+    cluster.lab_command("fault", &["power-off", "w1"]).ok();
+    cluster.lab_command("heal", &["w1"]).ok();
     eventually("the published port responds", || get(&cluster.address("w1"), 8080));
     let running = cluster.ctl("w1", &["ps", "--format", "{{.Names}}"]).ok();
     assert!(!running.contains("single"), "{running}");

@@ -41,7 +41,7 @@ fn commands_run_next_to_a_service_without_disturbing_it() {
     let of_task = sh(&format!("swarmctl exec app.1 {user_map}")).ok();
     assert_eq!(sh(&format!("swarmctl debug app.1 {user_map}")).ok(), of_task);
     sh("swarmctl debug --copy app.1 ls /target/bin/sh /run/secrets/key </dev/null").ok();
-    assert_eq!(sh("swarmctl service ls --format '{{.Name}}'").ok(), "app\n");
+    assert_eq!(sh("swarmctl service ls --format '{{.Name}}'").ok(), "app");
 
     let before = sh("swarmctl exec app.1 hostname").ok();
     sh("swarmctl service restart --quiet app").ok();

@@ -295,7 +295,11 @@ fn node_loss_reschedules_unless_restart_is_disabled() {
                 _ => world.remove::<Node>("a"),
             }
             world.converge();
-            let live = world.active_tasks("web");
+            let mut live = world.active_tasks("web");
+            // A task that gets no replacement is kept, in case its node returns.
+            if loss == "down" && expected == 0 {
+                assert_eq!(live.remove(0).node_id, "a");
+            }
             assert_eq!(live.len(), expected, "{policy:?} {loss}");
             // No restart delay applies to a node loss.
             assert!(live.iter().all(|t| t.node_id == "b" && t.state() == TaskState::Running));

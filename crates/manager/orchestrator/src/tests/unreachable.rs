@@ -38,7 +38,7 @@ fn task_that_cannot_move_survives_a_partition() {
             world.advance_secs(seconds);
             world.set_node_state(&task.node_id, NodeState::NodeReady);
             world.converge();
-            assert_eq!(active_ids(&world), [task.id.clone()], "case {index}, {seconds} s");
+            assert_eq!(active_ids(&world), [task.id.as_str()], "case {index}, {seconds} s");
         }
     }
 }

@@ -137,7 +137,9 @@ fn scaling_down_keeps_the_lowest_slots_with_their_volumes() {
     world.converge();
     world.scale("db", 2);
     world.converge();
-    assert_eq!(world.running_nodes("db"), [world.volume("data-2").node_id]);
+    // The task on the node that is down keeps its place.
+    let owners = ["data-1", "data-2"].map(|name| world.volume(name).node_id);
+    assert_eq!(world.running_nodes("db"), owners);
     assert!(world.pending_message("db").starts_with("volume data-1 is on node"));
 }
 
