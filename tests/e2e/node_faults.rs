@@ -48,7 +48,7 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     wait_for_output(&cluster, "m1", "swarmctl doctor", "reverted to an older disk");
     cluster.wait_running("m1", "db", 0);
 
-    cluster.ctl("m1", &["volume", "accept", "data"]).ok();
+    cluster.shell("m1", "swarmctl volume promote --yes data $(swarmctl volume copies -q data)").ok();
     cluster.wait_running("m1", "db", 1);
 }
 

@@ -118,7 +118,6 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl volume restore --at 24h --to shop_db_copy shop_db",
         ],
     ),
-    ("volume accept", &["swarmctl volume accept shop_db"]),
     ("volume abandon", &["swarmctl volume abandon shop_db"]),
     (
         "backup-target create",

@@ -2,7 +2,6 @@
 //! volumes.
 
 mod abandon;
-mod accept;
 mod backup;
 mod backups;
 mod cancel;
@@ -47,8 +46,6 @@ impl TargetFlag {
 pub enum VolumeCommand {
     /// Give up the data of a volume, so that its tasks start with an empty one
     Abandon(abandon::AbandonFlags),
-    /// Continue with the older data of a volume whose node was reverted to a snapshot
-    Accept(accept::AcceptFlags),
     /// Back up a volume
     Backup(backup::BackupFlags),
     /// List the backups of a volume
@@ -84,7 +81,6 @@ impl VolumeCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Abandon(flags) => flags.run(client).await,
-            Self::Accept(flags) => flags.run(client).await,
             Self::Backup(flags) => flags.run(client).await,
             Self::Backups(flags) => flags.run(client).await,
             Self::Cancel(flags) => flags.run(client).await,

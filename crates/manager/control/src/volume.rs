@@ -2,7 +2,6 @@
 //! their results. See `docs/design/volumes.md`.
 
 pub mod abandon;
-pub mod accept;
 pub mod copies;
 pub mod health;
 pub mod list;

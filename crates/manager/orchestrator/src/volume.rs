@@ -101,9 +101,9 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     match view.owner_of(volume) {
         None => Some(format!("volume {name} is on node {host}, which was removed: {options}")),
         Some(_) if volume.is_reverted() => Some(format!(
-            "volume {name} is outdated, because node {host} was reverted to an older disk: run \
-             'swarmctl volume accept {name}' to continue with that data, or 'swarmctl volume \
-             restore {name}'"
+            "volume {name} is outdated, because node {host} was reverted to an older disk: restore \
+             a backup, or {}",
+            promotion_advice(name)
         )),
         Some(_) if !volume.conflicts.is_empty() => Some(conflict_message(view, volume)),
         Some(node) if volume.condition() == VolumeCondition::Missing => {

@@ -65,13 +65,7 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
     let is_node_down = view.owner_of(volume).is_some_and(Node::is_down);
     let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
-    let alternative = if volume.is_reverted() {
-        format!("run 'swarmctl volume accept {}', or ", volume.name())
-    } else if can_return {
-        "bring its node back, or ".to_owned()
-    } else {
-        String::new()
-    };
+    let alternative = if can_return { "bring its node back, or " } else { "" };
     let name = volume.name();
     let remedy = if copies::has_alternative(view, volume) {
         format!("{alternative}choose from 'swarmctl volume copies {name}', or restore a backup")

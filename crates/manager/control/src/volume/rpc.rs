@@ -18,8 +18,6 @@ crate::control_service! {
     cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =
         volume::operation::cancel,
         audit |request, view| describe_volume(view, &request.volume);
-    accept_volume(AcceptVolumeRequest) -> AcceptVolumeResponse = volume::accept::accept,
-        audit |request, view| describe_volume(view, &request.volume);
     abandon_volume(AbandonVolumeRequest) -> AbandonVolumeResponse = volume::abandon::abandon,
         audit |request, view| describe_volume(view, &request.volume);
     remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse = volume::removal::remove_volume,
