@@ -34,6 +34,14 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     let diagnosis = wait_for_output(&cluster, "m1", "swarmctl doctor", "is a clone of node w1");
     assert!(diagnosis.contains(&cluster.address("w1")), "{diagnosis}");
     assert_eq!(container_id(&cluster, "db.1"), original);
+
+    // As a new node, the clone offers no competing copy of the volume.
+    wait_for_output(&cluster, "clone", "swarmctl info", "is a clone");
+    cluster.ctl("clone", &["leave"]).ok();
+    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    cluster.ctl("clone", &["join", "--token", &token, &cluster.address("m1")]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl volume copies data", "unmanaged");
+    assert_eq!(container_id(&cluster, "db.1"), original);
     cluster.lab_command("heal", &[]).ok();
 
     // Heartbeats carry the stamps, so wait until the leader has seen a later one.
@@ -48,7 +56,9 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     wait_for_output(&cluster, "m1", "swarmctl doctor", "reverted to an older disk");
     cluster.wait_running("m1", "db", 0);
 
-    cluster.shell("m1", "swarmctl volume promote --yes data $(swarmctl volume copies -q data)").ok();
+    let copies = cluster.ctl("m1", &["volume", "copies", "-q", "data"]).ok();
+    let reverted = copies.lines().next().expect("the volume should have a copy");
+    cluster.ctl("m1", &["volume", "promote", "--yes", "data", reverted]).ok();
     cluster.wait_running("m1", "db", 1);
 }
 

@@ -141,6 +141,23 @@ impl VolumeStore {
         .await
     }
 
+    /// Turns all active copies into ordinary volumes, which keep their data.
+    pub async fn unstamp_all(&self) -> Result<(), EngineError> {
+        let copies = self.copies().await?;
+        self.modify(move |store| {
+            for name in copies.active.keys() {
+                let lock = store.volume_lock(name);
+                let _guard = lock.lock();
+
+                let volume = Volume { copy: None, ..store.load(name)? };
+                record::write(&store.root.join(name), &volume)
+                    .map_err(EngineError::io(format!("remove stamp of volume {name}")))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Creates the staging directory of a copy, or returns the existing one so that the operation
     /// can resume.
     pub async fn stage(&self, id: &CopyId, operation_id: &str) -> Result<StagedCopy, EngineError> {

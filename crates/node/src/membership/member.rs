@@ -361,7 +361,15 @@ impl Member {
     /// Leaves the cluster permanently and removes its resources from this host.
     pub async fn leave(self) -> Result<()> {
         self.inner.host.attachments.detach_all().await;
+        let is_clone = self.session().borrow().is_clone;
         self.stop().await;
+
+        // If the clone joins as a new node, its copies must not compete with those of the original.
+        if is_clone {
+            let engine = &self.inner.host.engine;
+            swarm_agent::end_volume_operations(engine).await?;
+            engine.volumes().unstamp_all().await?;
+        }
         clean_up(&self.inner.host, &self.inner.net).await
     }
 }
