@@ -179,6 +179,8 @@ pub enum NetworksError {
 /// Error returned when an assigned network cannot be set up on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
+    #[error("network {0} is encrypted, but this node has no keys yet")]
+    NoKeys(String),
     #[error(transparent)]
     Plan(#[from] PlanError),
     #[error(transparent)]
@@ -462,6 +464,18 @@ impl Networks {
 
         let mut table = plan::network_table(assignments, network, &self.shared.node_id)?;
         paths::avoid_unreachable(&mut table, &last_applied.unreachable);
+
+        // Keys are lost in a reboot. Until the managers send the secret for new ones, a cached
+        // network connects only the tasks of this node.
+        let lacks_keys = table.encrypted && self.shared.tunnel_keys.borrow().is_empty();
+        if lacks_keys {
+            if assignments.session_id.is_some() {
+                return Err(ApplyError::NoKeys(table.name));
+            }
+            let peers = assignments.peers.values().map(|peer| peer.id.clone()).collect();
+            paths::avoid_unreachable(&mut table, &peers);
+        }
+
         if last_applied.tables.get(network.id()) == Some(&table) {
             return Ok(table.subnets().collect());
         }
@@ -470,19 +484,17 @@ impl Networks {
         // skipped.
         last_applied.tables.remove(network.id());
         if let Err(error) = self.shared.net.apply(table.clone()).await {
-            // A missing tunnel secret is not logged, because it arrives with the first assignments.
-            // Tasks waiting for the network report this error.
-            if !matches!(error, NetError::SecretUnavailable(_)) {
-                tracing::warn!(
-                    network = %table.id, name = %table.name, %error,
-                    "failed to apply network configuration"
-                );
-            }
+            tracing::warn!(
+                network = %table.id, name = %table.name, %error,
+                "failed to apply network configuration"
+            );
             return Err(error.into());
         }
 
         let subnets = table.subnets().collect();
-        last_applied.tables.insert(network.id().to_owned(), table);
+        if !lacks_keys {
+            last_applied.tables.insert(network.id().to_owned(), table);
+        }
         Ok(subnets)
     }
 

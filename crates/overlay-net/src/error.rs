@@ -27,13 +27,6 @@ pub enum NetError {
         /// Name of the kernel's build option, without its prefix.
         option: String,
     },
-    /// The cluster secret is not available yet. Secrets are never stored on disk, so after a reboot
-    /// encrypted networks must wait for the managers.
-    #[error(
-        "network {0} is encrypted, but this node has not received the cluster secret from the \
-         managers yet"
-    )]
-    SecretUnavailable(String),
     /// No table has been applied for the network on this node.
     #[error("network {0} is not present on this node")]
     UnknownNetwork(String),

@@ -25,7 +25,7 @@ use swarm_wireguard::protocol::{Paths, Request, SOCKET_NAME, Status};
 use tokio::sync::Notify;
 
 use self::process::Process;
-use crate::error::{NetError, Result};
+use crate::error::Result;
 use crate::kernel::netns::NetNs;
 use crate::record::RecordStore;
 use crate::table::NetworkTable;
@@ -198,7 +198,9 @@ impl Tunnel {
     /// its namespace.
     pub async fn set_network(&self, table: &NetworkTable, device: (u32, NetNs)) -> Result<()> {
         if self.keyring.lock().await.keys.is_empty() {
-            return Err(NetError::SecretUnavailable(table.name.clone()));
+            // Nothing reads the device, so only local traffic flows. The caller must apply the
+            // network again once there are keys.
+            return Ok(());
         }
 
         let desired = plan::desired_network(table);
