@@ -27,6 +27,9 @@ fn commands_run_next_to_a_service_without_disturbing_it() {
     let parents = sh("swarmctl exec app.1 ps -o ppid,stat").ok();
     assert!(!parents.lines().any(|line| line.trim().starts_with("1 Z")), "{parents}");
 
+    let reaper = sh("swarmctl exec app.1 sh -c 'cat /proc/$PPID/cmdline'").ok();
+    assert_eq!(reaper.trim_end_matches('\0'), "reaper", "host paths should be hidden");
+
     let script = "cat /run/secrets/key - | tee /data/out; exit 7";
     let outcome = sh(&format!("printf ! | swarmctl service run -i app sh -c '{script}'"));
     assert_eq!(

@@ -136,6 +136,9 @@ fn start(
                 ExecKind::Command(command) if command.privileged => Privileges::All,
                 _ => Privileges::Container,
             };
+            if matches!(kind, ExecKind::Command(_)) {
+                reaper::prepare();
+            }
             let (plan, confinement) = join_container(target, privileges, fds)
                 .unwrap_or_else(|err| exit_with_failure(status_write.as_raw_fd(), &err));
 

@@ -8,6 +8,7 @@
 //! The reaper has the confinement of the command and no descriptors, and exits with the command's
 //! code. Processes that a command leaves in the background on purpose go to PID 1, as in Docker.
 
+use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -15,19 +16,27 @@ use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
 
-use super::status::exit;
+use super::process::init::{release_resources, replace_arguments};
+use super::status::{SIGNAL_EXIT_OFFSET, exit};
+
+/// Name and command line that are visible in the container.
+const NAME: &CStr = c"reaper";
 
 /// Asks the reaper to kill the command and all its descendants.
 pub const KILL_REQUEST: Signal = Signal::SIGALRM;
 /// Asks the reaper to hang up the command's process group.
 pub const HANGUP_REQUEST: Signal = Signal::SIGHUP;
 
-/// Added to the signal number to form the exit code of a killed process, as in a shell.
-pub const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Maximum wait for the children of a killed command. Those that remain are ignoring the signal, or
 /// are stuck in the kernel.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Prepares this process to fork a reaper. Must be called while it has the host's `/proc`.
+pub fn prepare() {
+    replace_arguments(NAME.to_bytes());
+    let _ = nix::sys::prctl::set_name(NAME);
+}
 
 /// Blocks all signals, so that none is lost before [`run`] and `kill -1` does not end the reaper.
 pub fn block_signals() {
@@ -40,6 +49,7 @@ pub fn run(command: Pid) -> ! {
     // SAFETY: the descriptors are no longer in use, and this process exits without running
     // destructors.
     unsafe { libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32) };
+    release_resources(&[]);
 
     let mut reaper = Reaper { command, code: None };
     let signals: SigSet = [Signal::SIGCHLD, KILL_REQUEST, HANGUP_REQUEST].into_iter().collect();

@@ -22,7 +22,7 @@ use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
 use super::pipe::{read_some, set_nonblocking};
-use super::reaper::SIGNAL_EXIT_OFFSET;
+use super::status::SIGNAL_EXIT_OFFSET;
 use super::streams::Streams;
 use super::terminal::resize;
 use crate::error::{Context, OperationError};

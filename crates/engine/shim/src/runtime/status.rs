@@ -8,6 +8,8 @@ use crate::wire::Failure;
 pub const EXIT_NOT_EXECUTABLE: i32 = 126;
 /// Shell exit code for a command that was not found.
 pub const NOT_FOUND: i32 = 127;
+/// Added to the signal number to form the exit code of a killed process, as in a shell.
+pub const SIGNAL_EXIT_OFFSET: i32 = 128;
 
 /// Exits immediately, without running destructors or flushing buffers inherited from the parent.
 pub fn exit(code: i32) -> ! {

@@ -13,15 +13,12 @@ use rustix::process::{WaitOptions, wait};
 
 use crate::error::Context;
 use crate::runtime::pipe::pipe;
-use crate::runtime::status::exit;
+use crate::runtime::status::{SIGNAL_EXIT_OFFSET, exit};
 use crate::runtime::{capabilities, failure};
 use crate::wire::Failure;
 
 /// Command line that is visible in the container.
 const INIT_COMMAND_LINE: &[u8] = b"init";
-/// Offset added to the signal number to form the exit code of a killed process, following the shell
-/// convention.
-const SIGNAL_EXIT_OFFSET: i32 = 128;
 /// Index of `arg_start` among the fields of `/proc/self/stat` that follow the process name. It is
 /// field 48 in proc_pid_stat(5), where those fields start at 3. The next field is `arg_end`.
 const ARG_START_FIELD: usize = 45;
@@ -36,7 +33,7 @@ impl Init {
     /// Performs the steps that a custom seccomp profile may deny. Must be called before
     /// confinement.
     pub fn prepare() -> Result<Self, Failure> {
-        replace_arguments();
+        replace_arguments(INIT_COMMAND_LINE);
         let (read, write) = pipe()?;
         Ok(Self { read, write })
     }
@@ -74,11 +71,11 @@ impl Init {
     }
 }
 
-/// Releases the resources that exec would normally drop, because init never calls exec: the
-/// descriptors of the setup and, for non-root users, capabilities.
-fn release_resources(descriptors: &[RawFd]) {
+/// Releases the resources that exec would normally drop, in a process that never calls exec or
+/// returns: the descriptors of the setup and, for non-root users, capabilities.
+pub fn release_resources(descriptors: &[RawFd]) {
     for descriptor in descriptors {
-        // SAFETY: init never returns, so the owners of the descriptors neither use nor drop them.
+        // SAFETY: the caller never returns, so the owners neither use nor drop the descriptors.
         unsafe { libc::close(*descriptor) };
     }
     if !nix::unistd::geteuid().is_root() {
@@ -89,7 +86,7 @@ fn release_resources(descriptors: &[RawFd]) {
 
 /// Overwrites the command line, which contains host paths that must not be visible in the
 /// container.
-fn replace_arguments() {
+pub fn replace_arguments(command_line: &[u8]) {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // Skip the parenthesized process name, which can contain arbitrary characters.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
@@ -97,7 +94,7 @@ fn replace_arguments() {
 
     if let (Some(Ok(start)), Some(Ok(end))) = (addresses.next(), addresses.next())
         && start != 0
-        && end > start + INIT_COMMAND_LINE.len()
+        && end > start + command_line.len()
     {
         // SAFETY: the kernel reported this range as the process's argument area, which is writable
         // and no longer read by any code in this process.
@@ -105,7 +102,7 @@ fn replace_arguments() {
             slice::from_raw_parts_mut(with_exposed_provenance_mut::<u8>(start), end - start)
         };
         arguments.fill(0);
-        arguments[..INIT_COMMAND_LINE.len()].copy_from_slice(INIT_COMMAND_LINE);
+        arguments[..command_line.len()].copy_from_slice(command_line);
     }
 }
 
