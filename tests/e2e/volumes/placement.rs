@@ -23,7 +23,7 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
     for command in ["service ps --no-trunc db", "explain db", "doctor"] {
         wait_output(&cluster, command, reason);
     }
-    assert_eq!(cluster.task_hosts("m1", "db"), [""; 0]);
+    assert_eq!(cluster.task_hosts("m1", "db"), ["w1"], "only the unreachable task should remain");
 
     cluster.ctl("m1", &["volume", "abandon", "--yes", "db"]).ok();
     wait_on(&cluster, "db", "m1");

@@ -60,7 +60,7 @@ impl RestartNeedsCause {
         let is_drained =
             node.spec.as_ref().is_some_and(|spec| spec.availability() == NodeAvailability::Drain);
         let node_changed = if node.is_down() && !service.is_job() {
-            is_replaced(view, task)
+            is_replaced(view, task) || is_drained
         } else {
             node.version() > self.previous_version || !node.is_ready() || is_drained
         };

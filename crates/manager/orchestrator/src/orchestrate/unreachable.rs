@@ -9,7 +9,7 @@
 use std::borrow::Borrow;
 use std::time::Duration;
 
-use swarm_api::{Service, Task, TaskState};
+use swarm_api::{NodeAvailability, Service, Task, TaskState};
 
 use crate::pass::Pass;
 use crate::slot::bound_copy::is_live;
@@ -25,7 +25,9 @@ pub(super) fn is_held<T: Borrow<Task>>(
     slot_tasks: &[T],
 ) -> bool {
     let has_started = is_live(task) && task.state() >= TaskState::Starting;
-    let is_node_down = pass.node_of(task).is_some_and(|node| node.is_down());
+    // A drain is a request to stop the tasks, whether or not they can move.
+    let node = pass.node_of(task).filter(|node| node.availability() != NodeAvailability::Drain);
+    let is_node_down = node.is_some_and(|node| node.is_down());
     // The job orchestrator counts such a task as ended, and a global one is never replaced.
     if !has_started || !is_node_down || service.is_job() || service.is_global() {
         return false;
