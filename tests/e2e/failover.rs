@@ -155,3 +155,47 @@ fn majority_partition_accepts_writes_and_minority_rejects() {
     cluster.wait_running(&leader, "s", 3);
     assert_eq!(cluster.container_pids(), before, "tasks on both sides should have kept running");
 }
+
+/// Waits until `doctor` on `node` prints `text`.
+fn wait_for_diagnosis(cluster: &Cluster, node: &str, text: &str) {
+    eventually(text, || {
+        let output = cluster.ctl(node, &["doctor"]);
+        if output.stdout.contains(text) { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
+fn create_config(cluster: &Cluster, node: &str, name: &str) {
+    eventually("a write succeeds", || {
+        let output = cluster.ctl(node, &["config", "create", name, "/etc/hostname"]);
+        let exists = output.code == Some(0) || output.stderr.contains("already exists");
+        if exists { Ok(()) } else { Err(output.stderr) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn blocked_leader_hands_over_and_reverted_manager_resynchronizes() {
+    let cluster = Cluster::new(3, 0);
+    let broken = cluster.leader("m1").expect("cluster should have a leader");
+    let others = followers(&cluster, &broken);
+
+    cluster.lab_command("fault", &["block-port", &broken, "tcp/2377"]).ok();
+    create_config(&cluster, &others[0], "through-follower");
+    create_config(&cluster, &broken, "through-former-leader");
+    let text = format!("node {broken}: the manager is running, but the other managers cannot");
+    wait_for_diagnosis(&cluster, &broken, &text);
+    cluster.lab_command("heal", &[]).ok();
+
+    cluster.lab_command("snapshot", &[&broken]).ok();
+    create_config(&cluster, &others[0], "forgotten");
+    eventually("the manager replicates again", || {
+        let output = cluster.ctl(&others[0], &["doctor"]);
+        if output.code == Some(0) { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+    cluster.lab_command("fault", &["revert-disk", &broken]).ok();
+    wait_for_diagnosis(&cluster, &others[0], "started from an earlier image of its disk");
+
+    cluster.lab().kill(&others[1]).expect("failed to kill daemon");
+    create_config(&cluster, &others[0], "needs-the-reverted-manager");
+    assert_eq!(configs(&cluster, &broken).len(), 4);
+}

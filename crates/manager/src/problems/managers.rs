@@ -3,7 +3,7 @@
 use swarm_access::managers::Managers;
 use swarm_api::Node;
 use swarm_api::time::UnixTime;
-use swarm_problem::node::NODE_DOWN;
+use swarm_problem::node::{NODE_CLONED, NODE_DOWN};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::{Member, MemberFault, View};
 
@@ -42,9 +42,11 @@ impl Check<View> for ManagerHealth {
 
             let (kind, cause, remedy) = describe(&member, &fault);
             let entry = report.add(&kind, object, cause, remedy);
-            if fault == MemberFault::Unreachable {
-                entry.caused_by(&NODE_DOWN, &node.id);
-            }
+            match fault {
+                MemberFault::Unreachable => entry.caused_by(&NODE_DOWN, &node.id),
+                MemberFault::Cloned { .. } => entry.caused_by(&NODE_CLONED, &node.id),
+                _ => entry,
+            };
         }
     }
 }
@@ -82,7 +84,7 @@ fn describe(member: &Member, fault: &MemberFault) -> (Kind, String, &'static str
         MemberFault::Cloned { addr: clone_addr } => (
             CLONED,
             format!("the manager runs at {addr}, and a copy of it at {clone_addr} was rejected"),
-            "stop the copy, or make it a new node: run 'swarmctl leave --force' and 'swarmctl \
+            "stop the copy, or make it a new node: run 'swarmctl leave' and 'swarmctl \
              join' on it",
         ),
         MemberFault::Reverted => (

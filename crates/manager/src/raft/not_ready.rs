@@ -100,7 +100,7 @@ impl NotReadyReason {
         if let Some(original_addr) = self.replica.known_original() {
             return format!(
                 "this host is a copy of the manager that runs at {original_addr}: to make it a \
-                 new node, run 'swarmctl leave --force' and 'swarmctl join'"
+                 new node, run 'swarmctl leave' and 'swarmctl join'"
             );
         }
         if let Some(reason) = self.join_status.borrow().clone() {

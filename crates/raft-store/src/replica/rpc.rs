@@ -12,7 +12,7 @@ use tokio_stream::StreamExt;
 
 use super::{Replica, fatal_error};
 use crate::error::StoreError;
-use crate::raft::consensus::Consensus;
+use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
 use crate::raft::snapshot::SnapshotDecoder;
 use crate::raft::state_machine::StateSnapshot;
 use crate::raft::wire;
@@ -59,6 +59,11 @@ impl Replica {
         rpc: RaftRpc,
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
+        // Probes do not involve the core, so a stopped replica would still respond to them.
+        if self.0.cancel.is_cancelled() {
+            return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned()));
+        }
+
         let Envelope { status } = wire::decode(body, "status")?;
         if let Some(status) = &status {
             let consensus = self.check_target(status.target)?;
