@@ -125,6 +125,7 @@ impl Process {
         let mut response_fds = Vec::new();
         let result = match request {
             Request::Status => {
+                self.wait_for_runtime();
                 response.status = Some(self.status());
                 Ok(())
             }
@@ -187,6 +188,15 @@ impl Process {
         self.catalog.set_zone(&network, zone);
         zone_versions.insert(network, version);
         Ok(())
+    }
+
+    /// Blocks until the threads that answer queries have run a task. The daemon's liveness check
+    /// would otherwise pass while they hang.
+    fn wait_for_runtime(&self) {
+        let (done, finished) = std::sync::mpsc::channel::<()>();
+        self.runtime.spawn(async move { drop(done) });
+        // Ends with an error when the task has run, or was dropped by a shutdown.
+        let _ = finished.recv();
     }
 
     fn status(&self) -> Status {

@@ -26,7 +26,7 @@ pub struct Proxy {
     upstreams: Upstreams,
     compiler: Mutex<Compiler>,
     access_log: Mutex<Option<mpsc::Receiver<String>>>,
-    _workers: Workers,
+    workers: Workers,
 }
 
 impl Proxy {
@@ -47,7 +47,7 @@ impl Proxy {
             upstreams: Upstreams::new(),
             compiler: Mutex::new(Compiler::new().map_err(io::Error::other)?),
             access_log: Mutex::new(Some(lines)),
-            _workers: workers,
+            workers,
         })
     }
 
@@ -63,6 +63,11 @@ impl Proxy {
         self.handler.replace(compiler.compile(config, &self.upstreams, &mut errors));
         self.upstreams.retain(&config.services);
         errors
+    }
+
+    /// Blocks until each worker thread has run a task.
+    pub(crate) fn wait_for_workers(&self) {
+        self.workers.wait_until_responsive();
     }
 
     /// Accepts connections from `listener` on the worker threads. Closes the previous listener for

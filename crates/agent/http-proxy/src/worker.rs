@@ -87,6 +87,19 @@ impl Workers {
     pub fn handles(&self) -> &[Handle] {
         &self.handles
     }
+
+    /// Blocks until each worker has run a task.
+    pub fn wait_until_responsive(&self) {
+        let (done, finished) = std::sync::mpsc::channel::<()>();
+        for handle in &self.handles {
+            let done = done.clone();
+            handle.spawn(async move { drop(done) });
+        }
+
+        // Ends with an error when the last sender is dropped.
+        drop(done);
+        let _ = finished.recv();
+    }
 }
 
 fn start_worker(index: usize, stop: CancellationToken) -> io::Result<Handle> {
@@ -100,4 +113,27 @@ fn start_worker(index: usize, stop: CancellationToken) -> io::Result<Handle> {
         runtime.block_on(stop.cancelled());
     })?;
     Ok(handle)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn one_blocked_worker_delays_the_response() {
+        let workers = Workers::start().unwrap();
+        let (release, released) = mpsc::channel::<()>();
+        workers.handles()[count() - 1].spawn(async move { released.recv() });
+
+        std::thread::scope(|scope| {
+            let check = scope.spawn(|| workers.wait_until_responsive());
+            std::thread::sleep(Duration::from_millis(200));
+            let is_finished = check.is_finished();
+            drop(release);
+            assert!(!is_finished);
+        });
+    }
 }

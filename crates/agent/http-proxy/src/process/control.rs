@@ -127,6 +127,8 @@ impl Control {
 
         match request {
             Request::Status => {
+                // The daemon's liveness check must not pass while a worker hangs.
+                self.proxy.wait_for_workers();
                 let is_retiring = self.retiring.is_cancelled();
                 response.status = Status { is_retiring, ..self.status };
             }

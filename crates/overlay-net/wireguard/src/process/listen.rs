@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::{Process, spawn_thread};
+use super::worker::Workers;
 use crate::protocol::Request;
 
 /// Interval at which the listener checks that its socket still exists, in milliseconds.
@@ -90,6 +91,11 @@ fn serve_requests(stream: &mut UnixStream, process: &Process) -> io::Result<()> 
     stream.set_nonblocking(false)?;
     loop {
         let (request, mut files) = swarm_supervisor::ipc::receive_message::<Request>(stream)?;
+        if matches!(request, Request::Status) {
+            // The daemon's liveness check must not pass while a worker hangs.
+            Workers::wait_until_responsive(process)?;
+        }
+
         let response = process.handle(request, files.pop());
         swarm_supervisor::ipc::send_message(stream, &response, &[])?;
         if process.is_stopped() {

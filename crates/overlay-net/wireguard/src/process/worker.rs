@@ -5,10 +5,13 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use super::receive::{Buffers, Receiver};
 use super::tap::Sender;
@@ -30,17 +33,36 @@ const MAX_EVENTS: usize = 32;
 const POLL_TIMEOUT_MS: u16 = 10_000;
 /// Epoll token of the UDP socket. TAP devices use their VNI, which is always smaller.
 const SOCKET_TOKEN: u64 = u64::MAX;
+/// Epoll token of [`Worker::ping`].
+const PING_TOKEN: u64 = u64::MAX - 1;
+/// Interval at which the response to a ping is checked.
+const PING_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// One epoll instance per worker thread.
-pub(super) struct Workers(Vec<Epoll>);
+/// The worker threads.
+pub(super) struct Workers(Vec<Worker>);
+
+struct Worker {
+    epoll: Epoll,
+    /// Wakes the worker, which then clears `is_pinged`.
+    ping: EventFd,
+    is_pinged: AtomicBool,
+}
+
+impl Worker {
+    fn new() -> io::Result<Self> {
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+        let ping = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
+        epoll.add(&ping, EpollEvent::new(EpollFlags::EPOLLIN, PING_TOKEN))?;
+        Ok(Self { epoll, ping, is_pinged: AtomicBool::new(false) })
+    }
+}
 
 impl Workers {
     /// Creates one worker per two CPUs, leaving the rest for containers.
     pub fn new() -> io::Result<Self> {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let count = (processors / 2).clamp(1, MAX_WORKERS);
-        let epolls = (0..count).map(|_| Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC));
-        Ok(Self(epolls.collect::<Result<_, _>>()?))
+        Ok(Self((0..count).map(|_| Worker::new()).collect::<io::Result<_>>()?))
     }
 
     /// Starts the worker threads.
@@ -52,13 +74,28 @@ impl Workers {
         Ok(())
     }
 
+    /// Blocks until each worker has handled an event, or the process is stopped.
+    pub fn wait_until_responsive(process: &Process) -> io::Result<()> {
+        for worker in &process.workers.0 {
+            worker.is_pinged.store(true, Ordering::SeqCst);
+            worker.ping.write(1)?;
+        }
+
+        for worker in &process.workers.0 {
+            while worker.is_pinged.load(Ordering::SeqCst) && !process.is_stopped() {
+                thread::sleep(PING_POLL_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
     pub fn add_socket(&self, socket: impl AsFd) -> io::Result<()> {
-        Ok(self.0[0].add(socket, EpollEvent::new(EpollFlags::EPOLLIN, SOCKET_TOKEN))?)
+        Ok(self.0[0].epoll.add(socket, EpollEvent::new(EpollFlags::EPOLLIN, SOCKET_TOKEN))?)
     }
 
     pub fn remove_socket(&self, socket: impl AsFd) {
         // This fails only if the socket was not registered.
-        let _ = self.0[0].delete(socket);
+        let _ = self.0[0].epoll.delete(socket);
     }
 
     pub fn add_tap(&self, vni: u32, file: &OwnedFd) -> io::Result<()> {
@@ -76,7 +113,7 @@ impl Workers {
     /// the UDP socket.
     fn epoll_for(&self, vni: u32) -> &Epoll {
         let tap_workers = if self.0.len() > 1 { &self.0[1..] } else { &self.0[..] };
-        &tap_workers[vni as usize % tap_workers.len()]
+        &tap_workers[vni as usize % tap_workers.len()].epoll
     }
 }
 
@@ -86,7 +123,7 @@ fn run(process: &Arc<Process>, index: usize) {
         tracing::debug!(%error, "failed to raise worker priority");
     }
 
-    let epoll = &process.workers.0[index];
+    let Worker { epoll, ping, is_pinged } = &process.workers.0[index];
     let mut sender = Sender::default();
     let mut buffers = Buffers::default();
     let mut events = [EpollEvent::empty(); MAX_EVENTS];
@@ -101,6 +138,12 @@ fn run(process: &Arc<Process>, index: usize) {
         };
 
         for event in &events[..event_count] {
+            if event.data() == PING_TOKEN {
+                // Resets the counter, and fails only if it is zero already.
+                let _ = ping.read();
+                is_pinged.store(false, Ordering::SeqCst);
+                continue;
+            }
             if event.data() == SOCKET_TOKEN {
                 let Some(socket) = process.socket() else { continue };
                 Receiver::new(process, &socket, &mut buffers).receive_batches(PACKETS_PER_TURN);
