@@ -22,6 +22,8 @@ pub use crate::status::crash_loop::CRASH_LOOP_FAILURES;
 
 /// Time for which an automatic rollback remains in the list.
 const ROLLBACK_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// Time for which the new task of an update may wait for a node before it is reported.
+const PENDING_GRACE: Duration = Duration::from_secs(20);
 
 pub const CRASH_LOOP: Kind = Kind::new(
     "crash-loop",
@@ -32,6 +34,11 @@ pub const UPDATE_PAUSED: Kind = Kind::new(
     "update-paused",
     Severity::Error,
     "The update or rollback of a service is paused, because a new task has failed.",
+);
+const UPDATE_PENDING: Kind = Kind::new(
+    "update-pending",
+    Severity::Warning,
+    "The update of a service makes no progress, because no node can run a new task.",
 );
 const UPDATE_ROLLED_BACK: Kind = Kind::new(
     "update-rolled-back",
@@ -54,13 +61,14 @@ pub struct RunningTasks;
 
 impl Check<View> for RunningTasks {
     fn kinds(&self) -> &'static [Kind] {
-        &[CRASH_LOOP, UPDATE_PAUSED, UPDATE_ROLLED_BACK, SERVICE_DEGRADED, HOST_USER_NAMESPACE]
+        &[CRASH_LOOP, UPDATE_PAUSED, UPDATE_PENDING, UPDATE_ROLLED_BACK, SERVICE_DEGRADED, HOST_USER_NAMESPACE]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             check_crash_loop(view, service, now, report);
             check_update(view, service, now, report);
+            check_pending_update(view, service, now, report);
             check_task_count(view, service, report);
 
             let tasks = view.tasks_by_service(service.id()).filter(|task| task.should_run());
@@ -111,6 +119,32 @@ fn check_update(view: &View, service: &Service, now: UnixTime, report: &mut Repo
             .log_of(&task_id)
             .redacted("its last update was rolled back")
             .caused_by(&REVISION_FAILED, stack_id);
+    }
+}
+
+/// Reports an update whose new task cannot be placed. The old task keeps running, so the service is
+/// not degraded.
+fn check_pending_update(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    if !service.is_updating() || !awaited_services(view, service).is_empty() {
+        return;
+    }
+
+    for task in view.tasks_by_service(service.id()).filter(|task| task.should_run()) {
+        let Some(status) = &task.status else { continue };
+        let created_at = task.meta.and_then(|meta| meta.created_at).map_or(now, UnixTime::from);
+        let is_overdue = created_at + PENDING_GRACE < now;
+        if task.state() != TaskState::Pending || !is_overdue {
+            continue;
+        }
+
+        let cause = format!("a new task of its update is pending: {}", status.message);
+        let remedy = format!("run 'swarmctl explain {}' to see why on each node", service.name());
+        report
+            .add(&UPDATE_PENDING, Object::of(service), cause, remedy)
+            .redacted("a new task of its update is pending")
+            .caused_by(&UPDATE_PAUSED, &service.id)
+            .caused_by(&SERVICE_DEGRADED, &service.id);
+        return;
     }
 }
 

@@ -191,3 +191,25 @@ async fn names_data_that_is_shared_or_not_protected() {
         assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
     }
 }
+
+#[tokio::test]
+async fn failed_move_is_reported_only_while_a_move_is_needed() {
+    let context = cluster().await;
+    create_service(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();
+    add_volume(&context, "data").await;
+    let id = context.store.view().by_name::<Volume>("data").unwrap().id.clone();
+    edit(&context, &id, |volume: &mut Volume| {
+        let kind = VolumeOperationKind::Move.into();
+        volume.operation = Some(VolumeOperation { kind, automatic: true, ..Default::default() });
+        volume.end_operation(VolumePhase::Failed, "no space", UnixTime::EPOCH);
+    })
+    .await;
+
+    for (availability, count) in [(NodeAvailability::Drain, 1), (NodeAvailability::Active, 0)] {
+        let set = |node: &mut Node| node.spec.as_mut().unwrap().set_availability(availability);
+        edit(&context, "a", set).await;
+        let view = context.store.view();
+        let problems = volume::problems::VolumePlacement.problems(&view, UnixTime::EPOCH);
+        assert_eq!(problems.len(), count, "{problems:?}");
+    }
+}

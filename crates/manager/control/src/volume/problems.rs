@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, NodeAvailability, Volume, VolumeCondition, VolumeOperation, VolumePhase};
+use swarm_api::{Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation, VolumePhase};
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
 use super::copies;
+use super::users::VolumeUsers;
 use crate::in_use::bound_tasks;
 
 /// Time for which a failed automatic move is reported. If the move is still needed, it is retried
@@ -44,7 +45,8 @@ impl Check<View> for VolumePlacement {
         for volume in view.all::<Volume>() {
             check_availability(view, volume, report);
 
-            if let Some(operation) = failed_move(volume, now) {
+            if let Some(operation) = failed_move(volume, now)
+ && needs_move(view, volume) {
                 let cause = format!("the automatic move failed: {}", operation.error);
                 let name = volume.name();
                 let remedy =
@@ -87,6 +89,20 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
     let cause = format!("in use on the draining node {}, and not being moved", node.hostname());
     let remedy = format!("run 'swarmctl explain {service}' to see why its task cannot move");
     report.add(&VOLUME_BLOCKS_DRAIN, Object::of(volume), cause, remedy);
+}
+
+/// Returns whether a move can still be needed. It is not if the services were removed, or if all
+/// their tasks run and the volume's node is active again.
+fn needs_move(view: &View, volume: &Volume) -> bool {
+    let is_active = view.owner_of(volume).is_some_and(|node| node.availability() == NodeAvailability::Active);
+
+    for service in VolumeUsers::new(view).of(volume.name()) {
+        let mut tasks = view.tasks_by_service(service.id());
+        if !is_active || tasks.any(|task| task.should_run() && task.state() < TaskState::Running) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns the volume's last move or restore if the managers started it and it failed recently.
