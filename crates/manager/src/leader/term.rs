@@ -224,11 +224,7 @@ impl TermRunner {
     }
 
     /// Starts and supervises the actors. Returns the reason for the first failure.
-    async fn run_actors(
-        &self,
-        term_ended: &CancellationToken,
-        actors: &mut Actors,
-    ) -> TermError {
+    async fn run_actors(&self, term_ended: &CancellationToken, actors: &mut Actors) -> TermError {
         while let Err(error) = self.take_over().await {
             if !is_timeout(&error) {
                 return TermError::TakeOver(error);
@@ -332,12 +328,8 @@ impl TermRunner {
         };
         let mut controllers = self.core_controllers(dispatcher);
         (self.controllers)(&term, &mut controllers);
-        let run = controllers.run(
-            store.clone(),
-            self.clock.clone(),
-            self.statuses.clone(),
-            stop.clone(),
-        );
+        let run =
+            controllers.run(store.clone(), self.clock.clone(), self.statuses.clone(), stop.clone());
         actors.spawn(async {
             run.await;
             Ok("controllers")

@@ -185,7 +185,10 @@ impl Peers {
 
     pub(crate) fn is_sending_snapshot(&self, target: u64) -> bool {
         let state = self.state();
-        state.records.get(&target).is_some_and(|record| Arc::strong_count(&record.snapshot_transfers) > 1)
+        state
+            .records
+            .get(&target)
+            .is_some_and(|record| Arc::strong_count(&record.snapshot_transfers) > 1)
     }
 
     /// Returns whether a write to this member's log has been in progress for seconds.

@@ -61,7 +61,14 @@ pub struct RunningTasks;
 
 impl Check<View> for RunningTasks {
     fn kinds(&self) -> &'static [Kind] {
-        &[CRASH_LOOP, UPDATE_PAUSED, UPDATE_PENDING, UPDATE_ROLLED_BACK, SERVICE_DEGRADED, HOST_USER_NAMESPACE]
+        &[
+            CRASH_LOOP,
+            UPDATE_PAUSED,
+            UPDATE_PENDING,
+            UPDATE_ROLLED_BACK,
+            SERVICE_DEGRADED,
+            HOST_USER_NAMESPACE,
+        ]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {

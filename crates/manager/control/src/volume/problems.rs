@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation, VolumePhase};
+use swarm_api::{
+    Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation, VolumePhase,
+};
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -46,7 +48,8 @@ impl Check<View> for VolumePlacement {
             check_availability(view, volume, report);
 
             if let Some(operation) = failed_move(volume, now)
- && needs_move(view, volume) {
+                && needs_move(view, volume)
+            {
                 let cause = format!("the automatic move failed: {}", operation.error);
                 let name = volume.name();
                 let remedy =
@@ -94,7 +97,8 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
 /// Returns whether a move can still be needed. It is not if the services were removed, or if all
 /// their tasks run and the volume's node is active again.
 fn needs_move(view: &View, volume: &Volume) -> bool {
-    let is_active = view.owner_of(volume).is_some_and(|node| node.availability() == NodeAvailability::Active);
+    let is_active =
+        view.owner_of(volume).is_some_and(|node| node.availability() == NodeAvailability::Active);
 
     for service in VolumeUsers::new(view).of(volume.name()) {
         let mut tasks = view.tasks_by_service(service.id());

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, poll};
 
-use super::{Process, spawn_thread};
 use super::worker::Workers;
+use super::{Process, spawn_thread};
 use crate::protocol::Request;
 
 /// Interval at which the listener checks that its socket still exists, in milliseconds.
