@@ -143,6 +143,7 @@ pub(crate) async fn admit(
 
     let address = &description.listen_addr;
     let deadline = Instant::now() + OBSERVATION_PERIOD;
+    let attempt_id = swarm_api::id::random_id();
     loop {
         let view = shared.store.view();
         let Some(node) = view.get::<Node>(node_id) else { return Ok(None) };
@@ -150,11 +151,21 @@ pub(crate) async fn admit(
         let is_same_boot = stored_machine(node).is_none_or(|old| old.boot_id == machine.boot_id);
         let is_older = machine.disk_stamp != 0 && machine.disk_stamp < shared.machines.stamp(node);
 
-        let rival = shared.sessions.get(node_id).filter(|session| {
-            session.is_connected() && (!is_same_address || session.remote_addr != remote)
-        });
+        let current = shared.sessions.get(node_id).filter(|session| session.is_connected());
+        let is_same_place = is_same_address
+            && current.as_ref().is_some_and(|session| session.remote_addr == remote);
+        let rival = current.filter(|_| is_older || !is_same_place);
+
+        // Another machine is observed across its retries. The same one may have sent this session's
+        // heartbeats between two of its requests.
+        let contender = if is_same_boot { &attempt_id } else { &machine.boot_id };
         let is_concurrent =
-            rival.as_ref().is_some_and(|session| session.runs_concurrently_with(&machine.boot_id));
+            rival.as_ref().is_some_and(|session| session.runs_concurrently_with(contender));
+
+        // The agent gave up on this request, which was delayed, and has registered since.
+        if is_concurrent && is_same_place && is_same_boot {
+            return Err(Status::unavailable("the node has a newer session"));
+        }
         if request.is_clone || is_concurrent || (is_older && !is_same_address) {
             // A clone that advertises the node's address differs only in the source of its packets.
             let source = remote.filter(|_| is_same_address).map(|ip| ip.to_string());

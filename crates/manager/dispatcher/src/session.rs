@@ -56,7 +56,7 @@ pub(super) struct Session {
     disconnected: AtomicBool,
     /// Number of heartbeats received.
     heartbeats: AtomicU64,
-    /// Boot ID of the last machine that asked to replace this session, and the value of
+    /// ID of the last contender that asked to replace this session, and the value of
     /// `heartbeats` at its first request.
     contender: Mutex<Option<(String, u64)>>,
     /// Time at which the node's disk stamp was last stored.
@@ -100,19 +100,19 @@ impl Session {
         self.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether the session's agent has been running since the machine `boot_id` was first
+    /// Returns whether the session's agent has been running since `contender_id` was first
     /// passed to this method. An agent that reconnects can have one heartbeat still in transit, so
     /// the proof takes two.
-    pub(super) fn runs_concurrently_with(&self, boot_id: &str) -> bool {
+    pub(super) fn runs_concurrently_with(&self, contender_id: &str) -> bool {
         let heartbeats = self.heartbeats.load(Ordering::Relaxed);
         let mut contender = self.contender.lock();
         if let Some((id, initial)) = &*contender
-            && id == boot_id
+            && id == contender_id
         {
             return heartbeats >= initial + 2;
         }
 
-        *contender = Some((boot_id.to_owned(), heartbeats));
+        *contender = Some((contender_id.to_owned(), heartbeats));
         false
     }
 

@@ -80,6 +80,26 @@ async fn running_node_keeps_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn delayed_request_is_neither_a_revert_nor_evidence_of_a_clone() {
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+    let agent = register(&leader, ORIGINAL).await.unwrap();
+    report_stamp(&leader, &agent, 11).await;
+
+    let heartbeats = async {
+        for _ in 0..3 {
+            sleep_secs(1.0).await;
+            report_stamp(&leader, &agent, 11).await;
+        }
+    };
+    let (delayed, ()) = tokio::join!(register(&leader, ORIGINAL), heartbeats);
+    assert_eq!(delayed.err().unwrap().code(), Code::Unavailable);
+
+    let rerouted = Host { source: COPY.source, stamp: 11, ..ORIGINAL };
+    register(&leader, rerouted).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_leader_rejects_older_copy_of_absent_node() {
     let world = World::new(&["a"]);
     let leader = start_dispatcher(&world.store);
