@@ -81,12 +81,29 @@ def follow(page, url):
     expect(status).to_contain_text("git: synced")
 
 
+def fail_release(page):
+    """Follows a crashing commit from the first page to its last log lines."""
+    notify_harness("crash-commit")
+    expect(page.locator(".stack-status")).to_contain_text("git: failed")
+    expect(page.locator(".stack-status")).to_contain_text("deployment failed")
+    click(page, "Map")
+    expect(page.locator("#deployments")).to_contain_text("failed")
+    expect(page.locator("#needs-attention")).to_contain_text("non-zero exit (3)")
+    check_layout(page, PHONE, "dark")
+    check_layout(page, DESKTOP, "light")
+    page.locator("#needs-attention").get_by_role("link", name="shop_web").click()
+    expect(page.locator(".findings pre")).to_contain_text("no such table")
+    click(page, "shop", "History")
+    expect(page.locator("tbody tr").first).to_contain_text("non-zero exit (3)")
+
+
 def test_stacks(page, address, directory, url):
     log_in(page, address, Path(directory, "operator.dockercontext"))
     create(page, directory)
     edit(page)
     roll_back(page)
     follow(page, url)
+    fail_release(page)
     assert page.goto(f"{address}stack/blog/edit").status == 403
     page.go_back()
     click(page, "Remove…", "Remove")

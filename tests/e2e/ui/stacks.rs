@@ -43,6 +43,12 @@ fn operator_edits_rolls_back_and_follows_stack() {
         "fix-commit" => {
             git.push("shop", "services: {web: {image: busybox, deploy: {replicas: 0}}}");
         }
+        "crash-commit" => {
+            let command = "[sh, -c, 'echo no such table; exit 3']";
+            let deploy = "{restart_policy: {delay: 1s}}";
+            let web = format!("{{image: busybox, command: {command}, deploy: {deploy}}}");
+            git.push("shop", &format!("services: {{web: {web}}}"));
+        }
         _ => panic!("{action}"),
     });
 }

@@ -35,6 +35,10 @@ mod validate;
 pub(crate) mod volume_warnings;
 pub(crate) mod warnings;
 
+/// Number of tasks above which `get` omits the outcome. Computing it reads all of them, and most
+/// callers need only the spec.
+const MAX_TASKS_FOR_OUTCOME: u64 = 10_000;
+
 /// Creates one service; see [`batch_update`].
 pub async fn create(
     context: &ControlContext,
@@ -267,7 +271,8 @@ pub async fn get(
     let view = context.view().await?;
     let service = view.resolve::<Service>(&request.service)?;
     let counts = Some(task_counts(&view, service));
-    let outcome = Some(outcome::of_service(&view, service, context.clock.now()));
+    let is_small = view.task_summary(service.id()).total <= MAX_TASKS_FOR_OUTCOME;
+    let outcome = is_small.then(|| outcome::of_service(&view, service, context.clock.now()));
     Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts, outcome })
 }
 

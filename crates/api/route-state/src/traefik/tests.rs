@@ -303,3 +303,9 @@ fn warns_about_routers_in_container_labels() {
     let result = Translator::new(&[&service], &HttpSettings::default()).translate(&service);
     assert_eq!(result.unwrap().warnings, [CONTAINER_LABELS]);
 }
+
+#[test]
+fn names_the_syntax_of_version_1() {
+    let warnings = translate_labels("traefik.frontend.rule=Host:a.test").warnings;
+    assert!(warnings[0].contains("syntax of Traefik v1"), "{warnings:?}");
+}

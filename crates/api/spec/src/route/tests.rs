@@ -195,3 +195,11 @@ fn validates_settings() {
             .is_err()
     );
 }
+
+#[test]
+fn conflict_with_the_redirect_of_a_passthrough_route_names_the_remedy() {
+    let plain = parse("http://a.test").unwrap();
+    let passthrough = parse("a.test:443,protocol=tls-passthrough").unwrap();
+    let reason = RouteIndex::incompatibility(&plain, &passthrough).unwrap();
+    assert!(reason.contains("scheme=https"), "{reason}");
+}

@@ -116,7 +116,12 @@ impl<'a> Converter<'a> {
         let short_form = service.get("restart");
         let Some(view) = deploy.get("restart_policy") else {
             let view = short_form?;
-            if view.node.scalar() == Some("no") && !is_job {
+            if view.node.scalar() == Some("no") {
+                if is_job {
+                    let condition = RestartCondition::None.into();
+                    return Some(RestartPolicy { condition, ..RestartPolicy::default() });
+                }
+
                 let message = "\"no\" does not set a restart policy in a cluster, so tasks are \
                                still restarted: to run them once, set \
                                deploy.restart_policy.condition: none";

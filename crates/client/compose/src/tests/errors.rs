@@ -432,3 +432,26 @@ fn error_messages_are_single_line() {
         assert_eq!(message.lines().count(), 1, "{message}");
     }
 }
+
+#[test]
+fn missing_dockerfile_is_named_if_there_is_no_image() {
+    let message = load_text("services:\n  web: {build: /missing}\n").unwrap_err().to_string();
+    assert!(message.contains("or create /missing/Dockerfile"), "{message}");
+}
+
+#[test]
+fn empty_command_is_accepted_with_a_warning() {
+    let stack = load_text("services:\n  web: {image: i, command: []}\n").unwrap();
+    assert!(stack.warnings[0].contains("the image's command is used"), "{:?}", stack.warnings);
+}
+
+#[test]
+fn awaited_service_that_must_not_restart_causes_no_warning() {
+    let text = "services:\n  init: {image: i, restart: 'no'}\n  web: {image: i, depends_on: \
+                {init: {condition: service_completed_successfully}}}\n";
+    let stack = load_text(text).unwrap();
+    assert!(stack.warnings.is_empty(), "{:?}", stack.warnings);
+
+    let restart = first_service_spec(stack).task.unwrap().restart.unwrap();
+    assert_eq!(restart.condition(), swarm_api::RestartCondition::None);
+}

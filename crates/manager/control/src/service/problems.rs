@@ -254,7 +254,7 @@ impl Check<View> for JobRuns {
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
-        for service in view.all::<Service>() {
+        for service in view.all::<Service>().filter(|service| !is_one_off(service)) {
             let Some(status) = &service.job_status else { continue };
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
                 let is_last = status.runs.last() == Some(run);
@@ -327,6 +327,11 @@ fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<Strin
 
     let outcome = outcome::of_service(view, service, now);
     (outcome.result() == DeployResult::Failed).then_some(outcome.reason)
+}
+
+/// The user who runs a one-off command sees its result.
+fn is_one_off(service: &Service) -> bool {
+    service.is_job() && service.labels().is_some_and(swarm_api::one_off::is_one_off)
 }
 
 fn remedy(service: &Service) -> String {

@@ -22,6 +22,8 @@ pub fn capture<'a>(
     declared_files: impl Iterator<Item = &'a str>,
 ) -> StackManifest {
     let mut services: Vec<&Service> = members(view, stack).collect();
+    // A one-off command is not part of the stack's state. A rollback would run it again.
+    services.retain(|service| !service.labels().is_some_and(one_off::is_one_off));
     services.sort_by_key(|service| service.name());
 
     let mut file_ids: BTreeSet<&str> = declared_files.collect();

@@ -189,6 +189,20 @@ fn observations_of_a_running_task_become_problems() {
 }
 
 #[test]
+fn one_off_job_is_not_part_of_a_revision() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+
+        let mut annotations = labeled("shop_web-run", "shop").unwrap();
+        annotations.labels.insert(swarm_api::one_off::LABEL.into(), "shop_web".into());
+        let spec = Some(ServiceSpec { annotations: Some(annotations), ..ServiceSpec::default() });
+        shop.world.create(Service { id: "run".into(), spec, ..Service::default() });
+        assert!(!get(&shop.context).await.modified);
+    });
+}
+
+#[test]
 fn commit_fails_and_recovers_with_its_revision() {
     let now = UnixTime::EPOCH;
     let state = SyncState::Synced.into();
