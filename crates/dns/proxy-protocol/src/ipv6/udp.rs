@@ -16,9 +16,10 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::client_network;
+use crate::RETRY_DELAY;
 use crate::slots::{Slot, Slots};
 
 /// Time without a datagram in either direction after which a session ends, as in Docker.
@@ -39,7 +40,7 @@ struct Session {
     slot: Slot,
 }
 
-/// Relays datagrams until the socket fails. Dropping the future ends all sessions.
+/// Relays datagrams until the future is dropped, which ends all sessions.
 pub(super) async fn serve(socket: std::net::UdpSocket, target: SocketAddrV4) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
@@ -56,9 +57,17 @@ pub(super) async fn serve(socket: std::net::UdpSocket, target: SocketAddrV4) -> 
                 sessions.remove(&ended?);
                 continue;
             }
-            received = socket.async_io(Interest::READABLE, || receive(&socket, &mut buffer)) => received?,
+            received = socket.async_io(Interest::READABLE, || receive(&socket, &mut buffer)) => received,
         };
-        let Some((flow, length)) = received else { continue };
+        let (flow, length) = match received {
+            Ok(Some(datagram)) => datagram,
+            Ok(None) => continue,
+            Err(error) => {
+                tracing::warn!(%error, "failed to receive datagram on published port");
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+        };
 
         // A datagram that cannot be relayed is lost, like any other that meets congestion.
         let session = match sessions.get(&flow) {
