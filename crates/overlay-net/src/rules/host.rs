@@ -116,7 +116,7 @@ impl HostRules {
         }
 
         batch.reset_table();
-        guard::add_forward_chain(batch);
+        guard::add_ipv6_filter_chains(batch, self.data_path.as_ref());
         add_mss_clamp_chain(batch);
         if is_restricted {
             guard::add_transit_chain(batch);

@@ -56,8 +56,19 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
     add_forward_chain(batch);
 }
 
+/// IPv6 equivalent of [`add_filter_chains`]. Unencrypted networks do not use IPv6.
+pub(super) fn add_ipv6_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>) {
+    add_forward_chain(batch);
+
+    // A container's packets get this node's address, which a relay accepts as proof of a peer.
+    if let Some(data_path) = data_path {
+        let from_container = Rule::new().iifname_prefix(UPLINK_PREFIX);
+        batch.add_rule("forward", &from_container.udp_dport(data_path.encrypted_port).drop());
+    }
+}
+
 /// Adds the chain that isolates the networks from each other and from other machines.
-pub(super) fn add_forward_chain(batch: &mut Batch) {
+fn add_forward_chain(batch: &mut Batch) {
     batch.add_base_chain("forward", FORWARD);
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
