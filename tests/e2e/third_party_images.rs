@@ -89,7 +89,7 @@ fn registry_outage_does_not_change_a_running_service() {
         format!("{docker} stack deploy -d -c compose.yaml shop"),
     ] {
         let output = run(&command);
-        assert!(output.contains("its current digest is kept"), "{command}: {output}");
+        assert!(output.contains("the deployed one is kept"), "{command}: {output}");
         assert_eq!(run(inspect), deployed, "{command}");
     }
 }

@@ -92,7 +92,7 @@ impl<'a> Pipeline<'a> {
             &mut warnings,
         )
         .await?;
-        unpinned.extend(self.pin_mounts(stack, &built_names, &existing).await?);
+        unpinned.extend(self.pin_mounts(stack, &built_names, &existing, &mut warnings).await?);
 
         Ok(Prepared { request, unpinned, warnings })
     }

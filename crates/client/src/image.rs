@@ -103,18 +103,47 @@ pub enum Lookup {
     Current(PinnedImage),
     /// The registry has failed, and a node has an earlier copy of the tag. It can start a new
     /// service, but must not replace the image of a running one, which may be newer.
-    Stale(PinnedImage),
+    Stale {
+        image: PinnedImage,
+        cause: String,
+    },
     /// The lookup has failed, but other nodes may still be able to reach the registry.
-    Failed,
+    Failed {
+        cause: String,
+    },
 }
 
 impl Lookup {
+    /// Interprets the outcome of a `ResolveImage` call.
+    pub fn from_result(result: Result<ResolveImageResponse, tonic::Status>) -> Self {
+        let mut response = match result {
+            Ok(response) => response,
+            Err(status) => return Self::Failed { cause: status.message().to_owned() },
+        };
+        match response.registry_error.take() {
+            Some(cause) => Self::Stale { image: response.into(), cause },
+            None => Self::Current(response.into()),
+        }
+    }
+
     /// Returns the image that was found, even if it is stale.
     pub fn into_image(self) -> Option<PinnedImage> {
         match self {
-            Self::Current(image) | Self::Stale(image) => Some(image),
-            Self::Failed => None,
+            Self::Current(image) | Self::Stale { image, .. } => Some(image),
+            Self::Failed { .. } => None,
         }
+    }
+
+    /// Returns the warning for a service that keeps its image, or `None` if the result is current.
+    pub fn kept_image_warning(&self, name: &str) -> Option<String> {
+        let (Self::Stale { cause, .. } | Self::Failed { cause }) = self else { return None };
+        Some(format!("image {name} could not be looked up, so the deployed one is kept: {cause}"))
+    }
+
+    /// Returns the warning for a service that gets this result, if it is stale.
+    pub fn stale_image_warning(&self, name: &str) -> Option<String> {
+        let Self::Stale { cause, .. } = self else { return None };
+        Some(format!("image {name} could not be looked up, so an earlier copy is used: {cause}"))
     }
 }
 
@@ -128,12 +157,10 @@ pub async fn look_up(
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
 
     match client.images().resolve_image(request).await.map(tonic::Response::into_inner) {
-        Ok(response) if response.is_stale => Ok(Lookup::Stale(response.into())),
-        Ok(response) => Ok(Lookup::Current(response.into())),
         Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
             Err(CallError::Rejected(status))
         }
-        Err(_) => Ok(Lookup::Failed),
+        result => Ok(Lookup::from_result(result)),
     }
 }
 
@@ -144,11 +171,6 @@ pub async fn resolve(
     image: &str,
 ) -> Result<Option<PinnedImage>, CallError> {
     Ok(look_up(client, frontend, image).await?.into_image())
-}
-
-/// Returns the warning for a service that keeps its digest because `image` was not resolved.
-pub fn kept_digest_warning(image: &str) -> String {
-    format!("image {image} could not be looked up in its registry, so its current digest is kept")
 }
 
 /// Resolves `image` among the images of the connected node, without contacting a registry.

@@ -71,10 +71,11 @@ impl Images for ImageService {
         let distribution = match distribution {
             Ok(distribution) => distribution,
             Err(error) => {
+                let cause = error.to_string();
                 let found = self.resolve_in_cluster(&reference, restriction, error).await?;
                 return Ok(Response::new(ResolveImageResponse {
                     pinned: parsed.pinned(&found.manifest_digest).familiar(),
-                    is_stale: found.is_cached_tag,
+                    registry_error: found.is_cached_tag.then_some(cause),
                     ..Default::default()
                 }));
             }
@@ -85,7 +86,7 @@ impl Images for ImageService {
             platforms: distribution.platforms.into_iter().map(to_api_platform).collect(),
             media_type: distribution.media_type,
             size: distribution.size,
-            is_stale: distribution.is_stale,
+            registry_error: distribution.registry_error,
         }))
     }
 

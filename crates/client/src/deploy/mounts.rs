@@ -41,6 +41,7 @@ impl Pipeline<'_> {
         stack: &mut StackSpec,
         built: &BTreeMap<String, usize>,
         existing: &[Service],
+        warnings: &mut Vec<String>,
     ) -> Result<BTreeSet<String>, CallError> {
         let mut built_images = BTreeMap::new();
         for (name, index) in built {
@@ -80,6 +81,7 @@ impl Pipeline<'_> {
             }
         }
 
+        warnings.extend(resolver.warnings);
         Ok(unresolved)
     }
 }

@@ -46,13 +46,13 @@ pub(super) struct Resolver<'a> {
     client: &'a Client,
     frontend: &'a dyn Frontend,
     results: BTreeMap<String, Lookup>,
-    /// Images for which the caller has fallen back to the deployed digest.
-    kept: BTreeSet<String>,
+    /// Warnings about the images that their registries have not resolved.
+    pub(super) warnings: BTreeSet<String>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(client: &'a Client, frontend: &'a dyn Frontend) -> Self {
-        Self { client, frontend, results: BTreeMap::new(), kept: BTreeSet::new() }
+        Self { client, frontend, results: BTreeMap::new(), warnings: BTreeSet::new() }
     }
 
     /// Returns the pinned image, or `None` if it cannot be resolved. An image that this client may
@@ -74,16 +74,16 @@ impl<'a> Resolver<'a> {
         };
         self.results.insert(name.to_owned(), lookup.clone());
 
-        if has_fallback && !matches!(lookup, Lookup::Current(_)) {
-            self.kept.insert(name.to_owned());
+        if has_fallback && let Some(warning) = lookup.kept_image_warning(name) {
+            // A name with a digest cannot have a newer image.
+            if !name.contains('@') {
+                self.warnings.insert(warning);
+            }
             return Ok(None);
         }
-        Ok(lookup.into_image())
-    }
 
-    /// Returns a warning for each image that has kept its deployed digest.
-    fn warnings(&self) -> impl Iterator<Item = String> {
-        self.kept.iter().map(|name| image::kept_digest_warning(name))
+        self.warnings.extend(lookup.stale_image_warning(name));
+        Ok(lookup.into_image())
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn pin_images(
         }
     }
 
-    warnings.extend(resolver.warnings());
+    warnings.extend(resolver.warnings);
     Ok(unresolved)
 }
 

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Json;
 use swarm_api::{RegistryAuth, ServiceSpec};
-use swarm_client::image::{PinnedImage, kept_digest_warning};
+use swarm_client::image::{Lookup, PinnedImage};
 use swarm_docker_types::image::{Descriptor, DistributionInspect, Platform};
 use swarm_rpc::ResolveImageRequest;
 
@@ -21,11 +21,10 @@ pub async fn inspect(
     headers: HeaderMap,
 ) -> Result<Json<DistributionInspect>> {
     let auth = registry_auth::for_image(&headers, &reference)?;
-    let request = ResolveImageRequest { reference: reference.clone(), auth, local_only: false };
+    let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();
-    if resolved.is_stale {
+    if let Some(message) = resolved.registry_error {
         // The client would pin its services to an image that may be older than theirs.
-        let message = format!("the registry of {reference} did not resolve it");
         return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, message));
     }
 
@@ -58,10 +57,9 @@ pub async fn keep_digest_during_outage(
 
     let request = ResolveImageRequest { reference: reference.clone(), auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await;
-    if resolved.is_ok_and(|resolved| !resolved.get_ref().is_stale) {
-        return None;
-    }
+    let lookup = Lookup::from_result(resolved.map(|response| response.into_inner()));
+    let warning = lookup.kept_image_warning(&reference)?;
 
     current.apply_to_declared(spec);
-    Some(kept_digest_warning(&reference))
+    Some(warning)
 }

@@ -21,9 +21,9 @@ pub struct Distribution {
     pub size: u64,
     /// Supported platforms. Empty if the index does not specify any.
     pub platforms: Vec<Platform>,
-    /// Whether the registry has failed, and this is the image that the tag had when this node last
+    /// Set if the registry has failed, and this is the image that the tag had when this node last
     /// saw it. A running service may have a newer one.
-    pub is_stale: bool,
+    pub registry_error: Option<String>,
 }
 
 impl ImageStore {
@@ -48,10 +48,11 @@ impl ImageStore {
             return Ok(local.clone());
         }
 
-        let local = match self.registry_distribution(name, auth, restriction).await {
+        let error = match self.registry_distribution(name, auth, restriction).await {
             Ok(remote) => return Ok(remote),
-            Err(error) => local.ok_or(error)?,
+            Err(error) => error,
         };
+        let Some(local) = local else { return Err(error) };
         if !self.is_cached_tag(name) {
             return Ok(local);
         }
@@ -59,7 +60,7 @@ impl ImageStore {
         // The registry would have named the index, and not the manifest for this node's platform.
         let name = name.to_owned();
         let index = self.with_inner(move |inner| Ok(inner.pulled_index(&name))).await?;
-        Ok(Distribution { is_stale: true, ..index.unwrap_or(local) })
+        Ok(Distribution { registry_error: Some(error.to_string()), ..index.unwrap_or(local) })
     }
 
     /// Returns whether `name` is a local tag that is only a copy of a registry's, unlike one that
@@ -247,7 +248,7 @@ impl Distribution {
         };
 
         let media_type = media_type.as_deref().unwrap_or(default_type).to_owned();
-        Self { media_type, digest, size: size as u64, platforms, is_stale: false }
+        Self { media_type, digest, size: size as u64, platforms, registry_error: None }
     }
 }
 

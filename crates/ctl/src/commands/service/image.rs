@@ -4,7 +4,7 @@
 use anyhow::Result;
 use swarm_api::mount::Type;
 use swarm_api::{Mount, ServiceSpec};
-use swarm_client::image::{Lookup, kept_digest_warning, look_up};
+use swarm_client::image::{Lookup, look_up};
 pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
 use swarm_reference::ImageRef;
 
@@ -13,11 +13,19 @@ use crate::frontend::Terminal;
 use crate::output;
 use crate::output::json_progress::ProgressOutput;
 
-/// Resolves `image` with the user's credentials. See [`swarm_client::image::resolve`].
+/// Resolves `image` with the user's credentials. See [`look_up`].
 async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
     let frontend = Terminal::new(ProgressOutput::Quiet);
-    let resolved = swarm_client::image::resolve(client, &frontend, image).await;
-    resolved.map_err(|error| client.convert_error(error))
+    let lookup = look_up(client, &frontend, image).await;
+    Ok(accept(lookup.map_err(|error| client.convert_error(error))?, image))
+}
+
+/// Returns the image that was found, with a warning if it is stale.
+fn accept(lookup: Lookup, image: &str) -> Option<PinnedImage> {
+    if let Some(warning) = lookup.stale_image_warning(image) {
+        output::diagnostic(format_args!("{warning}"));
+    }
+    lookup.into_image()
 }
 
 /// Like [`resolve`], but for an update of `service`. If the service already runs the image, and the
@@ -38,11 +46,11 @@ pub async fn resolve_for_update(
     let is_pinned = |current: &PinnedImage| current.reference.contains('@') || lookup.is_err();
     let Some(current) = current.filter(|current| current.is_pin_of(image) && is_pinned(current))
     else {
-        return Ok(lookup?.into_image());
+        return Ok(accept(lookup?, image));
     };
 
-    if lookup.is_ok() {
-        output::diagnostic(format_args!("{}", kept_digest_warning(image)));
+    if let Some(warning) = lookup.ok().and_then(|lookup| lookup.kept_image_warning(image)) {
+        output::diagnostic(format_args!("{warning}"));
     }
     Ok(Some(current))
 }

@@ -177,7 +177,8 @@ async fn outage_keeps_the_index_of_a_pulled_tag() {
 
     registry.set_behavior(|_, _| Response::new(429, "").with_header("retry-after", "3600"));
     let stale = images.resolve_distribution(&name, None, None).await.unwrap();
-    assert_eq!(stale, crate::Distribution { is_stale: true, ..current.clone() });
+    assert!(stale.registry_error.as_ref().unwrap().contains("rate limit"), "{stale:?}");
+    assert_eq!(crate::Distribution { registry_error: None, ..stale }, current);
 
     let pinned = format!("{name}@{}", current.digest);
     assert_eq!(images.resolve_distribution(&pinned, None, None).await.unwrap(), current);
