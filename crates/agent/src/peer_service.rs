@@ -18,7 +18,7 @@ use swarm_overlay_net::NetError;
 use swarm_rpc::peer_server::Peer;
 use swarm_rpc::{
     AwaitTrustPolicyRequest, AwaitTrustPolicyResponse, BlobChunk, DiagnoseNodeRequest,
-    FetchBlobRequest, FindImageRequest, FindImageResponse, ListTrustViolationsRequest,
+    FetchBlobRequest, FindImageRequest, FindImageResponse, KeepImageRequest, KeepImageResponse, ListTrustViolationsRequest,
     ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
 };
 use tokio::sync::watch;
@@ -28,12 +28,14 @@ use crate::agent::Agent;
 use crate::assignment::Assignments;
 use crate::doctor::Doctor;
 use crate::doctor::path_monitor::PathMonitor;
+use crate::images::fetch::Fetcher;
 use crate::images::source::ImageSource;
 
 /// Implementation of the [`Peer`] gRPC service.
 pub struct PeerService {
     engine: Engine,
     images: ImageSource,
+    fetcher: Fetcher,
     doctor: Doctor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     path_monitor: PathMonitor,
@@ -47,6 +49,7 @@ impl PeerService {
         Self {
             engine: engine.clone(),
             images,
+            fetcher: agent.fetcher(),
             doctor: agent.doctor(),
             assignments: agent.assignments(),
             path_monitor: agent.path_monitor(),
@@ -91,6 +94,19 @@ impl Peer for PeerService {
             is_cached_tag: is_cached_tag && digest.is_some(),
             manifest_digest: digest.unwrap_or_default(),
         }))
+    }
+
+    async fn keep_image(
+        &self,
+        request: Request<KeepImageRequest>,
+    ) -> Result<Response<KeepImageResponse>, Status> {
+        let caller = self.authorize(&request)?;
+        if !self.images.session.borrow().is_manager(&caller) {
+            return Err(Status::permission_denied("only managers may call this method"));
+        }
+
+        let response = self.fetcher.keep(request.get_ref()).await;
+        response.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     async fn diagnose_node(

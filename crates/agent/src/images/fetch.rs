@@ -24,6 +24,7 @@ use crate::images::{credentials, restriction};
 use crate::session_state::SessionState;
 
 pub mod export;
+mod keep;
 mod min_throughput;
 pub mod progress;
 mod transfer;

@@ -15,6 +15,12 @@ pub fn from_access(access: ImageAccess, stack: &str) -> Option<Restriction> {
     Some(Restriction { stack: stack.to_owned(), repository_allowed })
 }
 
+/// Returns the restriction for a spare copy. An operator could otherwise combine a repository that
+/// it may use with the digest of any image, and the copy would give it that image.
+pub fn same_repository() -> Restriction {
+    Restriction { stack: String::new(), repository_allowed: true }
+}
+
 /// Converts a restriction for a request to another node.
 pub fn to_message(restriction: &Restriction) -> ImageRestriction {
     let Restriction { stack, repository_allowed } = restriction.clone();

@@ -1,8 +1,8 @@
 //! Serves images to other nodes.
 //!
-//! A node receives only the images of its assigned tasks, which the leader confirms for each
-//! request. Managers also relay these images from the cluster registry. A worker therefore needs
-//! only its node certificate to pull from that registry, and it cannot push.
+//! A node receives only the images of its assigned tasks and its spare copies, which the leader
+//! confirms for each request. Managers also relay these images from the cluster registry. A worker
+//! therefore needs only its node certificate to pull from that registry, and it cannot push.
 
 use std::io;
 use std::time::Duration;
@@ -50,10 +50,12 @@ impl ImageSource {
     ) -> Result<Option<String>, Status> {
         let FindImageRequest { reference, task_id, restriction } = request;
 
-        // Without a task, this is a lookup for a manager.
+        // Without a task, this is a lookup for a manager, or for a worker that gets a spare copy.
         let Some(task_id) = Id::non_empty(&task_id) else {
-            if !self.session.borrow().is_manager(caller) {
-                return Err(denied(caller));
+            let is_manager = self.session.borrow().is_manager(caller);
+            if !is_manager {
+                self.authorize(caller, None, &reference).await?.ok_or_else(|| denied(caller))?;
+                return self.local_digest(&reference, Some(&restriction::same_repository())).await;
             }
             let restriction = restriction.map(restriction::from_message);
             return self.local_digest(&reference, restriction.as_ref()).await;

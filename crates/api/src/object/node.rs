@@ -6,6 +6,16 @@ use crate::generated::disk_pressure::Level;
 use crate::generated::{DiskPressure, Node, NodeAvailability, NodeRole, NodeState};
 
 impl Node {
+    /// Returns the node's entry for an image that no registry has.
+    pub fn image_copy(&self, reference: &str) -> Option<&crate::ImageCopy> {
+        self.image_copies.iter().find(|copy| copy.reference == reference)
+    }
+
+    /// Returns whether the node is known to have an image that no registry has.
+    pub fn has_image_copy(&self, reference: &str) -> bool {
+        self.image_copy(reference).is_some_and(|copy| copy.is_present)
+    }
+
     /// Returns the reported hostname, or the node ID if none has been reported.
     pub fn hostname(&self) -> &str {
         match &self.description {

@@ -17,6 +17,17 @@ pub struct GcCandidate {
 }
 
 impl ImageStore {
+    /// Returns whether this node has pulled the image with this manifest digest from a registry.
+    pub async fn was_pulled(&self, digest: &str) -> Result<bool> {
+        let digest = digest.to_owned();
+        self.with_inner(move |inner| {
+            let records = inner.catalog.records();
+            let record = records.images.iter().find(|record| record.digest == digest);
+            Ok(record.is_some_and(|record| !record.pulled_from.is_empty()))
+        })
+        .await
+    }
+
     /// Returns all candidates, including images in use. Excludes images that were built, loaded or
     /// imported locally, because they may have no other copy.
     pub async fn gc_candidates(&self) -> Result<Vec<GcCandidate>> {

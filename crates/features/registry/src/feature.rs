@@ -15,6 +15,7 @@ use crate::auto_update::{self, ImageRegistry, ImageUpdater};
 use crate::content::collection::GarbageCollector;
 use crate::content::storage::StorageClient;
 use crate::deployment::controller::RegistryController;
+use crate::image_copies::{ImageCopier, SingleCopies};
 use crate::rpc::RegistryService;
 use crate::{metrics, problems};
 
@@ -52,6 +53,7 @@ impl Feature for Registry {
 
     fn add_problem_checks(&self, _: &ControlContext, checks: &mut Checks<View>) {
         checks.add(problems::Registries);
+        checks.add(SingleCopies);
         checks.add(auto_update::problems::ImageUpdates);
     }
 
@@ -62,6 +64,7 @@ impl Feature for Registry {
 
     fn add_leader_controllers(&self, core: &Core, _: &Term, controllers: &mut Controllers) {
         controllers.add(RegistryController(core.context.clone()));
+        controllers.add(ImageCopier(core.context.clone()));
         controllers.add(GarbageCollector {
             context: core.context.clone(),
             storage: self.storage.clone().unwrap_or_else(|| Arc::new(core.context.clone())),

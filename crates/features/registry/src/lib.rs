@@ -1,5 +1,6 @@
 //! Registries: the `deployment` of the cluster registry and the pull-through caches, the `content`
-//! of the cluster registry, and automatic image updates. Every node runs the [`storage_service`].
+//! of the cluster registry, automatic image updates, and spare copies of the images that no registry
+//! has. Every node runs the [`storage_service`].
 //!
 //! Services are written through the core's write path, so the checks of other features apply.
 #![forbid(unsafe_code)]
@@ -8,6 +9,7 @@ mod auto_update;
 mod content;
 mod deployment;
 mod feature;
+mod image_copies;
 mod image_registry;
 mod metrics;
 mod problems;

@@ -2,7 +2,7 @@
 //! each other's tasks.
 
 use swarm_api::id::Id;
-use swarm_api::{Task, stack};
+use swarm_api::{ImageAccess, Node, Task, stack};
 use swarm_raft_store::{Store, View};
 use swarm_rpc::{AuthorizeImageRequest, AuthorizeImageResponse, image_authorization_server};
 use tonic::{Request, Response, Status};
@@ -23,6 +23,16 @@ impl image_authorization_server::ImageAuthorization for ImageAuthorizationServic
 
 fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResponse {
     let denied = AuthorizeImageResponse::default();
+    if request.task_id.is_empty() {
+        let node = view.get::<Node>(Id::new(&request.node_id));
+        let copy = node.and_then(|node| node.image_copy(&request.reference));
+        return AuthorizeImageResponse {
+            allowed: copy.is_some_and(|copy| !copy.is_present),
+            access: ImageAccess::Repository.into(),
+            ..denied
+        };
+    }
+
     let Some(task) = view.get::<Task>(Id::new(&request.task_id)) else { return denied };
 
     // The task state is reported by the node itself, so the desired state must be checked too.

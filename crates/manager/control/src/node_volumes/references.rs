@@ -1,9 +1,9 @@
 //! Finds the volumes and images that services refer to, so that nodes do not prune them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::{Service, name};
+use swarm_api::{Node, Service, name};
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
 use swarm_rpc::{FindReferencesRequest, FindReferencesResponse};
@@ -37,11 +37,23 @@ pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReference
 /// Maps each of the [`image_keys`] of a service's images to the name of the service. The previous
 /// spec counts too, because a rollback needs its image.
 fn services_by_image(view: &View) -> BTreeMap<String, &str> {
+    let copies = view.all::<Node>().flat_map(|node| &node.image_copies);
+    let irreplaceable: BTreeSet<&str> = copies.map(|copy| copy.reference.as_str()).collect();
+
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {
         for spec in service.spec.iter().chain(&service.previous_spec) {
             let Some(container) = spec.container() else { continue };
             for key in container.images().flat_map(image_keys) {
+                services.insert(key, service.name());
+            }
+        }
+
+        // Earlier revisions keep only the images that could not be pulled again.
+        for spec in service.history.iter().filter_map(|revision| revision.spec.as_ref()) {
+            let Some(container) = spec.container() else { continue };
+            let images = container.images().filter(|image| irreplaceable.contains(image));
+            for key in images.flat_map(image_keys) {
                 services.insert(key, service.name());
             }
         }
