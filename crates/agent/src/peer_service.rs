@@ -18,8 +18,9 @@ use swarm_overlay_net::NetError;
 use swarm_rpc::peer_server::Peer;
 use swarm_rpc::{
     AwaitTrustPolicyRequest, AwaitTrustPolicyResponse, BlobChunk, DiagnoseNodeRequest,
-    FetchBlobRequest, FindImageRequest, FindImageResponse, KeepImageRequest, KeepImageResponse, ListTrustViolationsRequest,
-    ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
+    FetchBlobRequest, FindImageRequest, FindImageResponse, KeepImageRequest, KeepImageResponse,
+    ListTrustViolationsRequest, ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest,
+    ProbeNetworkResponse,
 };
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};

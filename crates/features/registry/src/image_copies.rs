@@ -67,7 +67,8 @@ impl Controller for ImageCopier {
 
     fn inputs(&self, view: &View) -> Jobs<Trigger> {
         let used: BTreeSet<&str> = view.all::<Service>().flat_map(pinned_images).collect();
-        let (ready, lost): (Vec<&Node>, Vec<&Node>) = view.all::<Node>().partition(|n| n.is_ready());
+        let (ready, lost): (Vec<&Node>, Vec<&Node>) =
+            view.all::<Node>().partition(|n| n.is_ready());
 
         let recorded = view.all::<Node>().flat_map(|node| &node.image_copies);
         let unused = recorded.filter(|copy| !used.contains(copy.reference.as_str()));

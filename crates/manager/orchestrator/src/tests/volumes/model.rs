@@ -1,0 +1,489 @@
+//! Model-based test of the promise that no task sees empty or older data unless the user agreed.
+//!
+//! The orchestrator is real. The model supplies the nodes' disks, on which a copy holds a single
+//! number. Each running task checks that number and then replaces it with a new one.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+use swarm_api::UpdateOrder;
+use swarm_raft_store::View;
+
+use super::*;
+use crate::simulate::volume::{is_awaiting_volumes, report_operations};
+use crate::testing::events::{NODES, config_with_cases};
+
+/// Both services mount the volume `data`. The first is deployed with one replica.
+const SERVICES: [&str; 2] = ["db", "web"];
+/// Content of a new volume.
+const EMPTY: u64 = 0;
+/// Number of steps in which every operation ends and every task starts, unless a node is down.
+const STEPS_TO_SETTLE: usize = 8;
+
+/// Arguments of type `usize` are indexes into [`SERVICES`] or [`NODES`].
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Deploy(usize),
+    Scale(usize, u64),
+    UpdateStartFirst(usize),
+    Drain(usize),
+    Activate(usize),
+    NodeDown(usize),
+    NodeUp(usize),
+    Move(usize),
+    Backup,
+    Restore(usize),
+    Abandon,
+    /// Removes both services and the volume.
+    Prune,
+    SaveSnapshot,
+    RecoverSnapshot,
+    /// Runs this many steps, so that other events also arrive in the middle of an operation.
+    Run(usize),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let service = || 0..SERVICES.len();
+    let node = || 0..NODES.len();
+
+    let deployment = prop_oneof![
+        service().prop_map(Event::Deploy),
+        (service(), 0u64..4).prop_map(|(service, replicas)| Event::Scale(service, replicas)),
+        service().prop_map(Event::UpdateStartFirst),
+    ];
+    let node_change = prop_oneof![
+        node().prop_map(Event::Drain),
+        node().prop_map(Event::Activate),
+        node().prop_map(Event::NodeDown),
+        node().prop_map(Event::NodeUp),
+    ];
+    let data_change = prop_oneof![
+        2 => node().prop_map(Event::Move),
+        2 => Just(Event::Backup),
+        3 => node().prop_map(Event::Restore),
+        1 => Just(Event::Abandon),
+        1 => Just(Event::Prune),
+        2 => Just(Event::SaveSnapshot),
+        2 => Just(Event::RecoverSnapshot),
+    ];
+    prop_oneof![
+        2 => deployment,
+        3 => node_change,
+        4 => data_change,
+        5 => (1..=STEPS_TO_SETTLE).prop_map(Event::Run),
+    ]
+}
+
+/// One generation of a volume on a disk.
+#[derive(Clone, Debug)]
+struct DiskCopy {
+    volume_id: String,
+    generation: u64,
+    content: u64,
+}
+
+impl DiskCopy {
+    fn is(&self, volume_id: &str, generation: u64) -> bool {
+        self.volume_id == volume_id && self.generation == generation
+    }
+}
+
+/// The copies of `data` on a node. Retired copies are omitted, because no task can mount them.
+#[derive(Debug, Default)]
+struct Disk {
+    active: Option<DiskCopy>,
+    /// The result of a move or restore, and the kind of that operation.
+    staged: Vec<(DiskCopy, Kind)>,
+}
+
+struct Model {
+    world: World,
+    disks: BTreeMap<String, Disk>,
+    /// The latest write, and the other contents that the user has asked for since.
+    acceptable: BTreeSet<u64>,
+    last_write: u64,
+    backup: Option<u64>,
+    snapshot: Option<View>,
+    update_count: u64,
+}
+
+impl Model {
+    /// Returns a cluster in which `db` has written to its volume.
+    fn new() -> Self {
+        let mut model = Self {
+            world: World::new(&NODES),
+            disks: NODES.iter().map(|node| ((*node).to_owned(), Disk::default())).collect(),
+            acceptable: BTreeSet::from([EMPTY]),
+            last_write: EMPTY,
+            backup: None,
+            snapshot: None,
+            update_count: 0,
+        };
+        model.apply_and_settle(Event::Deploy(0));
+        assert_ne!(model.last_write, EMPTY);
+        model
+    }
+
+    fn volume(&self) -> Option<Volume> {
+        self.world.store.view().by_name::<Volume>("data").cloned()
+    }
+
+    fn has_service(&self, index: usize) -> bool {
+        self.world.store.view().by_name::<Service>(SERVICES[index]).is_some()
+    }
+
+    fn is_up(&self, node: &str) -> bool {
+        !self.world.get_node(node).is_down()
+    }
+
+    fn apply_and_settle(&mut self, event: Event) {
+        self.apply(event);
+        self.apply(Event::Run(STEPS_TO_SETTLE));
+    }
+
+    /// Applies the event, unless the control API would reject it.
+    fn apply(&mut self, event: Event) {
+        // Replicas without a managed volume have separate local ones, as in Docker.
+        let is_managed = self.volume().is_some();
+
+        match event {
+            Event::Deploy(index) if !self.has_service(index) && (index == 0 || is_managed) => {
+                self.world.create_service(SERVICES[index], index as u64 + 1, with_volume);
+            }
+            Event::Scale(index, replicas) if self.has_service(index) && is_managed => {
+                self.world.scale(SERVICES[index], replicas);
+            }
+            Event::UpdateStartFirst(index) if self.has_service(index) => self.update(index),
+            Event::Drain(node) => self.world.set_availability(NODES[node], NodeAvailability::Drain),
+            Event::Activate(node) => {
+                self.world.set_availability(NODES[node], NodeAvailability::Active);
+            }
+            Event::NodeDown(node) => self.world.set_node_state(NODES[node], NodeState::NodeDown),
+            Event::NodeUp(node) => self.world.set_node_state(NODES[node], NodeState::NodeReady),
+            Event::SaveSnapshot if is_managed => self.snapshot = Some(self.world.store.view()),
+            Event::RecoverSnapshot => self.recover(),
+            Event::Run(steps) => (0..steps).for_each(|_| self.step()),
+            _ => {
+                if let Some(volume) = self.volume().filter(|volume| volume.operation.is_none()) {
+                    self.apply_to_idle_volume(event, &volume);
+                }
+            }
+        }
+    }
+
+    fn apply_to_idle_volume(&mut self, event: Event, volume: &Volume) {
+        let has_data = volume.condition() == VolumeCondition::Present;
+        match event {
+            Event::Move(node) if has_data && NODES[node] != volume.node_id => {
+                self.world.start_operation("data", Kind::Move, NODES[node]);
+            }
+            Event::Backup if has_data => {
+                self.world.start_operation("data", Kind::Backup, &volume.node_id);
+            }
+            Event::Restore(node) if self.backup.is_some() => {
+                self.world.start_operation("data", Kind::Restore, NODES[node]);
+            }
+            Event::Abandon => {
+                self.world.abandon("data");
+                self.acceptable.insert(EMPTY);
+            }
+            Event::Prune => self.prune(),
+            _ => {}
+        }
+    }
+
+    fn update(&mut self, index: usize) {
+        self.update_count += 1;
+        let image = format!("app:v{}", self.update_count);
+        self.world.update_service(SERVICES[index], |spec| {
+            let order = UpdateOrder::StartFirst.into();
+            set_update_config(spec, UpdateConfig { order, parallelism: 1, ..Default::default() });
+            task_template(spec).container.as_mut().unwrap().image.clone_from(&image);
+        });
+    }
+
+    fn prune(&mut self) {
+        for (index, name) in SERVICES.iter().enumerate() {
+            if self.has_service(index) {
+                self.world.remove::<Service>(name);
+            }
+        }
+        self.apply(Event::Run(2));
+
+        let now = self.world.now;
+        self.world.edit_volume("data", |volume| {
+            volume.retire_all_copies(now);
+            volume.pending_delete = true;
+        });
+        self.acceptable.insert(EMPTY);
+        // A user who recovers a snapshot with the removed volume asks for its data.
+        self.snapshot = None;
+    }
+
+    /// Recovers the snapshot as a manager does. All nodes restart, and report their volumes.
+    fn recover(&mut self) {
+        let Some(snapshot) = self.snapshot.clone() else { return };
+        self.world.store = Store::from_view(&snapshot);
+
+        // A user who has just abandoned the data loses nothing if earlier data returns.
+        if self.acceptable.contains(&EMPTY) {
+            self.acceptable.extend(EMPTY..=self.last_write);
+        }
+
+        self.world.now += SECOND;
+        let now = self.world.now;
+        self.world.edit_volume("data", |volume| {
+            volume.end_operation(VolumePhase::Canceled, "recovered", now);
+            volume.last_generation = now.as_nanos().unsigned_abs() / 1000;
+            if volume.recovered_generation == 0 {
+                volume.recovered_generation = volume.generation;
+            }
+        });
+
+        for task in snapshot.all::<Task>().filter(|task| task.state() == TaskState::Running) {
+            self.world.report_state(&task.id, TaskState::Failed);
+        }
+        for node in NODES {
+            self.world.set_node_state(node, NodeState::NodeReady);
+            self.report_inventory(node);
+        }
+    }
+
+    /// Lets the managers and the nodes that are up react to each other once.
+    fn step(&mut self) {
+        self.world.now += 10 * SECOND;
+        self.world.run_passes();
+        self.stop_tasks();
+        self.reconcile_disks();
+        self.run_operation();
+
+        // A node activates a committed copy in the same step, so it cannot fail in between.
+        self.world.run_passes();
+        self.stop_tasks();
+        self.reconcile_disks();
+        self.run_tasks();
+    }
+
+    fn reconcile_disks(&mut self) {
+        for node in NODES {
+            if self.is_up(node) {
+                self.retire_outdated_copy(node);
+                self.provide_current_copy(node);
+                self.report_inventory(node);
+            }
+        }
+    }
+
+    /// Returns the tasks that are assigned to nodes that are up, and have not ended.
+    fn reachable_tasks(&self) -> Vec<Task> {
+        let mut tasks: Vec<Task> = self.world.store.view().all::<Task>().cloned().collect();
+        tasks.retain(|task| task.occupies_node() && self.is_up(&task.node_id));
+        tasks
+    }
+
+    fn stop_tasks(&self) {
+        for task in self.reachable_tasks().iter().filter(|task| !task.should_run()) {
+            self.world.report_state(&task.id, TaskState::Shutdown);
+        }
+    }
+
+    /// Starts the tasks whose copy exists. Every running task then reads and writes.
+    fn run_tasks(&mut self) {
+        for task in self.reachable_tasks() {
+            let active = self.disks[&task.node_id].active.clone();
+            let is_waiting = task.volumes.iter().any(|binding| {
+                let is_bound = |copy: &DiskCopy| copy.is(&binding.volume_id, binding.generation);
+                !active.as_ref().is_some_and(is_bound)
+            });
+            if is_waiting {
+                self.prepare(&task);
+                continue;
+            }
+
+            if task.state() != task.desired_state() {
+                self.world.report_state(&task.id, task.desired_state());
+            }
+            if task.desired_state() == TaskState::Running {
+                self.read_and_write(&task);
+            }
+        }
+    }
+
+    /// Reports that a replacement lacks only its staged copy, which lets the operation continue.
+    fn prepare(&self, task: &Task) {
+        let is_awaiting = is_awaiting_volumes(&self.world.store.view(), task);
+        if is_awaiting && task.state() == TaskState::Assigned {
+            self.world.report_state(&task.id, TaskState::Preparing);
+            self.world.edit::<Task>(&task.id, |task| {
+                task.status.as_mut().unwrap().awaiting_volumes = true;
+            });
+        }
+    }
+
+    fn read_and_write(&mut self, task: &Task) {
+        let content = self.disks[&task.node_id].active.as_ref().map_or(EMPTY, |copy| copy.content);
+        assert!(
+            self.acceptable.contains(&content) && !task.volumes.is_empty(),
+            "task {} on {} with {:?} sees {content} instead of {:?}\n{:?}\n{:?}",
+            task.slot_name(),
+            task.node_id,
+            task.volumes,
+            self.acceptable,
+            self.disks,
+            self.volume(),
+        );
+
+        self.last_write += 1;
+        self.acceptable = BTreeSet::from([self.last_write]);
+        let disk = self.disks.get_mut(&task.node_id).unwrap();
+        disk.active.as_mut().unwrap().content = self.last_write;
+    }
+
+    fn retire_outdated_copy(&mut self, node: &str) {
+        let view = self.world.store.view();
+        let disk = self.disks.get_mut(node).unwrap();
+        let Some(copy) = disk.active.clone() else { return };
+        let id = swarm_api::id::Id::new(&copy.volume_id);
+        let Some(volume) = view.get_including_deleted::<Volume>(id) else { return };
+
+        let is_owner = volume.node_id == node;
+        let mut retained = volume.retained.iter().filter(|retained| retained.node_id == node);
+        let is_retained = retained.any(|retained| retained.generation == copy.generation);
+        let is_current = is_owner && copy.generation == volume.generation;
+        if !is_current && (is_retained || (is_owner && copy.generation < volume.generation)) {
+            disk.active = None;
+        }
+    }
+
+    /// Activates or creates the current copy if it belongs on the node, and reports its condition.
+    fn provide_current_copy(&mut self, node: &str) {
+        let Some(volume) = self.volume().filter(|volume| volume.node_id == node) else { return };
+        let is_current = |copy: &DiskCopy| copy.is(&volume.id, volume.generation);
+        let disk = self.disks.get_mut(node).unwrap();
+
+        if disk.active.is_none() {
+            if let Some(index) = disk.staged.iter().position(|(copy, _)| is_current(copy)) {
+                let (copy, kind) = disk.staged.remove(index);
+                if kind == Kind::Restore {
+                    self.acceptable.insert(copy.content);
+                }
+                disk.active = Some(copy);
+            } else if volume.condition() == VolumeCondition::New {
+                let (volume_id, generation) = (volume.id.clone(), volume.generation);
+                disk.active = Some(DiskCopy { volume_id, generation, content: EMPTY });
+            }
+        }
+
+        let exists = disk.active.as_ref().is_some_and(is_current);
+        let condition = if exists { VolumeCondition::Present } else { VolumeCondition::Missing };
+        if volume.condition() != condition {
+            self.world.edit_volume("data", |volume| volume.set_condition(condition));
+        }
+    }
+
+    fn report_inventory(&self, node: &str) {
+        let mut volumes = Vec::new();
+        if let Some(copy) = &self.disks[node].active {
+            volumes.push(LocalVolume {
+                name: "data".into(),
+                driver: "local".into(),
+                volume_id: copy.volume_id.clone(),
+                generation: copy.generation,
+                ..LocalVolume::default()
+            });
+        }
+        if self.world.get_node(node).volumes != volumes {
+            self.world.edit::<Node>(node, |node| node.volumes.clone_from(&volumes));
+        }
+    }
+
+    /// Advances the volume's operation by one stage, and copies the data in the last one.
+    fn run_operation(&mut self) {
+        if !block_on(self.world.store.transact(self.world.now, report_operations)).unwrap() {
+            return;
+        }
+        let Some(volume) = self.volume() else { return };
+        let Some(operation) = &volume.operation else { return };
+        if operation.stage() != VolumeStage::Finished {
+            return;
+        }
+
+        let source = self.disks.get(&volume.node_id).and_then(|disk| disk.active.as_ref());
+        let source = source.filter(|copy| copy.is(&volume.id, volume.generation));
+        let content = match operation.kind() {
+            Kind::Restore => self.backup,
+            _ => source.map(|copy| copy.content),
+        };
+
+        match (content, operation.kind()) {
+            (None, _) => self.world.report_stage("data", VolumeStage::Failed),
+            (Some(content), Kind::Backup) => self.backup = Some(content),
+            (Some(content), kind) => {
+                let volume_id = volume.id.clone();
+                let copy = DiskCopy { volume_id, generation: operation.generation, content };
+                self.disks.get_mut(&operation.node_id).unwrap().staged.push((copy, kind));
+            }
+        }
+    }
+
+    /// Returns whether a task writes to the volume.
+    fn is_serving(&mut self) -> bool {
+        let before = self.last_write;
+        self.step();
+        self.last_write > before
+    }
+
+    fn owner(&self) -> usize {
+        let owner = self.volume().unwrap().node_id;
+        NODES.iter().position(|node| *node == owner).unwrap()
+    }
+}
+
+proptest! {
+    #![proptest_config(config_with_cases(48))]
+    #[test]
+    fn no_task_sees_empty_or_older_data(events in prop::collection::vec(event(), 1..60)) {
+        let mut model = Model::new();
+        for event in events {
+            model.apply(event);
+        }
+        model.apply(Event::Run(STEPS_TO_SETTLE));
+    }
+}
+
+/// Also shows that the property does not hold merely because nothing runs.
+#[test]
+fn tasks_keep_their_data_when_shared_scaled_updated_and_drained() {
+    let mut model = Model::new();
+    let first_owner = model.owner();
+    let events =
+        [Event::Deploy(1), Event::Scale(0, 3), Event::Scale(0, 1), Event::UpdateStartFirst(0)];
+    for event in events.into_iter().chain([Event::Drain(first_owner)]) {
+        model.apply_and_settle(event);
+        assert!(model.is_serving(), "{event:?}");
+    }
+
+    assert_ne!(model.owner(), first_owner);
+    assert_eq!(model.world.running_nodes("web"), [NODES[model.owner()]; 2]);
+}
+
+#[test]
+fn snapshot_from_before_a_restore_waits_for_a_decision() {
+    let mut model = Model::new();
+    let lost = model.owner();
+    let spare = (lost + 1) % NODES.len();
+    for event in [Event::Backup, Event::SaveSnapshot, Event::NodeDown(lost), Event::Restore(spare)]
+    {
+        model.apply_and_settle(event);
+    }
+    assert!(model.is_serving());
+
+    model.apply_and_settle(Event::RecoverSnapshot);
+    assert!(!model.is_serving());
+    let message = model.world.pending_message("db");
+    assert!(message.contains("reports a copy that may be newer"), "{message}");
+
+    model.apply_and_settle(Event::Restore(spare));
+    assert!(model.is_serving());
+    assert_eq!(model.volume().unwrap().conflicts, []);
+}
