@@ -146,7 +146,14 @@ fn image_on_one_node_is_distributed_by_digest() {
     let cluster = Cluster::new(2, 1);
     cluster.load_busybox("m2");
     assert_eq!(images(&cluster, "w1"), Vec::<String>::new());
-    // The manager does not have the image, so it queries the nodes for the digest.
+    // The manager does not have the image, so it queries the nodes for the digest. It then gets a
+    // spare copy, although no task needs one.
+    cluster.create_service("m1", &["--name", "idle", "--replicas", "0", "busybox"]);
+    support::eventually("m1 has a copy", || match images(&cluster, "m1") {
+        images if images.len() == 1 => Ok(()),
+        images => Err(format!("{images:?}")),
+    });
+
     cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 3);
     let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";

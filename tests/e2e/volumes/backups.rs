@@ -47,7 +47,7 @@ impl Fixture {
 fn backs_up_to_a_directory() {
     cases!(
         Fixture::new(0),
-        [restores_a_point_in_time, dump_keeps_the_task_running, failures_leave_the_volume_intact]
+        [restores_a_point_in_time, dump_keeps_the_task_running, dump_is_loaded_and_checked, incomplete_backups_displace_nothing, failures_leave_the_volume_intact]
     );
 }
 
@@ -91,6 +91,48 @@ fn dump_keeps_the_task_running(fixture: &Fixture) {
         let ids = fixture.ctl("volume backups -q dumped");
         if ids.lines().count() == 1 { Ok(()) } else { Err(ids) }
     });
+}
+
+fn dump_is_loaded_and_checked(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    let file = "{services: {db: {image: busybox, stop_signal: KILL, volumes: [data:/data], \
+        command: sleep 1000, healthcheck: {test: test ! -e /data/bad, interval: 200ms}}}, \
+        volumes: {data: {x-backup: {target: disk, healthcheck: true, \
+        before: echo $$HOSTNAME > /data/dump, restore: mv /data/dump /data/$$(cat /data/name)}}}}";
+    cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -q -c - app")).ok();
+    wait_on(cluster, "app_db", "m1");
+
+    let container = exec(cluster, "app_db", "echo loaded > /data/name; hostname");
+    fixture.ctl("volume backup app_data");
+    fixture.ctl("volume verify app_data");
+    assert_fails(cluster, "volume restore app_data < /dev/null", "--yes");
+    fixture.ctl("volume restore --yes app_data");
+    assert_eq!(exec(cluster, "app_db", "cat /data/loaded"), container);
+
+    // The service would be unhealthy after a restore of this backup.
+    exec(cluster, "app_db", "echo bad > /data/name");
+    fixture.ctl("volume backup app_data");
+    assert_fails(cluster, "volume verify app_data", "health");
+}
+
+fn incomplete_backups_displace_nothing(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    let policy = ",volume-label=swarm.backup.target=disk,volume-label=swarm.backup.keep=1,\
+        volume-label=swarm.backup.before=true";
+    create_stateful(cluster, "full", "m1", policy);
+    exec(cluster, "full", "head -c 100000 /dev/urandom > /data/file");
+    fixture.ctl("volume backup full");
+    let good = fixture.ctl("volume backups -q full");
+
+    assert_fails(cluster, "volume backup full --before 'missing_dump | gzip'", "missing_dump");
+    exec(cluster, "full", "rm /data/file");
+    fixture.ctl("volume backup full");
+    wait_output(cluster, "doctor", "--accept-shrink");
+    assert!(fixture.ctl("volume backups -q full").contains(&good));
+
+    // An unmounted share looks like a target without the repository.
+    std::fs::rename(fixture.path("target/volumes/full"), fixture.path("moved")).unwrap();
+    assert_fails(cluster, "volume backup full", "--new-repository");
 }
 
 fn failures_leave_the_volume_intact(fixture: &Fixture) {

@@ -49,6 +49,8 @@ fn volumes_outlive_their_tasks() {
             existing_volume_is_adopted,
             deleted_copy_is_not_recreated,
             referenced_volume_cannot_be_removed,
+            replicas_share_the_managed_copy,
+            pruned_volume_can_be_promoted,
         ]
     );
 }
@@ -125,4 +127,31 @@ fn referenced_volume_cannot_be_removed(cluster: &Cluster) {
     });
     create_stateful(cluster, "idle", "w1", "");
     assert_eq!(exec(cluster, "idle", "ls /data"), "");
+}
+
+fn replicas_share_the_managed_copy(cluster: &Cluster) {
+    create_stateful(cluster, "media", "w2", "");
+    exec(cluster, "media", "touch /data/upload");
+
+    cluster.create_idle("web", "--replicas 2 --mount src=media,dst=/data,ro");
+    cluster.wait_running("m1", "web", 2);
+    assert_eq!(cluster.task_hosts("m1", "web"), ["w2", "w2"]);
+    assert_eq!(exec(cluster, "web.2", "ls /data"), "upload");
+}
+
+fn pruned_volume_can_be_promoted(cluster: &Cluster) {
+    create_stateful(cluster, "pruned", "w1", "");
+    exec(cluster, "pruned", "touch /data/file");
+    cluster.ctl("m1", &["service", "rm", "pruned"]).ok();
+    let row = support::eventually("the volume is pruned", || {
+        cluster.ctl("w1", &["volume", "prune", "-af"]).ok();
+        let copies = cluster.ctl("m1", &["volume", "copies", "pruned"]).ok();
+        copies.lines().find(|row| row.contains("removed")).map(str::to_owned).ok_or(copies.clone())
+    });
+
+    let copy = row.split_whitespace().next().unwrap();
+    cluster.ctl("m1", &["volume", "promote", "--yes", "pruned", copy]).ok();
+    cluster.create_idle("pruned", "--mount src=pruned,dst=/data");
+    wait_on(cluster, "pruned", "w1");
+    assert_eq!(exec(cluster, "pruned", "ls /data"), "file");
 }

@@ -127,21 +127,19 @@ async fn adopts_only_plain_volumes_with_one_copy() {
 #[tokio::test]
 async fn rejects_invalid_policies() {
     let context = cluster().await;
-    for (replicas, options, expected) in [
-        (1, "volume-label=swarm.on-node-loss=maybe", "expected wait or recreate"),
-        (1, "volume-label=swarm.backup.schedule=daily", "invalid schedule"),
+    for (options, expected) in [
+        ("volume-label=swarm.on-node-loss=maybe", "expected wait or recreate"),
+        ("volume-label=swarm.backup.schedule=daily", "invalid schedule"),
         (
-            1,
             "volume-label=swarm.backup.verify=* * * * *,volume-label=swarm.backup.timezone=X",
             "time zone",
         ),
-        (1, "volume-label=swarm.backup.target=gone", "service db: backup target gone not found"),
-        (1, "ro", "mounts it read-only"),
-        (1, "volume-label=swarm.on-node-loss=recreate", "policy to recreate"),
-        (2, "ro=false", "runs several tasks"),
+        ("volume-label=swarm.backup.target=gone", "service db: backup target gone not found"),
+        ("ro", "mounts it read-only"),
+        ("volume-label=swarm.on-node-loss=recreate", "policy to recreate"),
     ] {
         let mount = format!("src=data,volume-label=swarm.backup.target=s3,{options}");
-        let error = message(create_service(&context, with_mounts("db", replicas, &[&mount])).await);
+        let error = message(create_service(&context, with_mounts("db", 1, &[&mount])).await);
         assert!(error.contains(expected), "{error}");
     }
 }

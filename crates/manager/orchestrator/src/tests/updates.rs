@@ -136,7 +136,7 @@ fn exclusive_resources_force_stop_first_with_reason() {
             " (stop-first: single-writer volume already in use on 1 node)",
         ),
         (|s| with_sharing(s, "all"), ""),
-        (with_volume, ""),
+        (with_volume, " (stop-first: tasks cannot write to a managed volume at the same time)"),
         (
             |s| {
                 with_sharing(s, "onewriter");
