@@ -47,7 +47,13 @@ impl Fixture {
 fn backs_up_to_a_directory() {
     cases!(
         Fixture::new(0),
-        [restores_a_point_in_time, dump_keeps_the_task_running, dump_is_loaded_and_checked, incomplete_backups_displace_nothing, failures_leave_the_volume_intact]
+        [
+            restores_a_point_in_time,
+            dump_keeps_the_task_running,
+            dump_is_loaded_and_checked,
+            incomplete_backups_displace_nothing,
+            failures_leave_the_volume_intact
+        ]
     );
 }
 
