@@ -349,10 +349,12 @@ fn latest_tasks<'v>(view: &'v View, service_id: &Id<Service>) -> BTreeMap<String
         })
         .collect();
 
-    // If a slot has several tasks, prefer a live one, then a running one, then the newest. The
-    // preferred task sorts last, so it overwrites the others in the map.
+    // If a slot has several tasks, prefer a live one, then the replacement of one on a node that is
+    // down, then a running one, then the newest. The preferred task sorts last, so it overwrites
+    // the others in the map.
     tasks.sort_by_key(|task| {
-        (is_live(task), task.state() == TaskState::Running, task.created_index())
+        let is_reachable = !view.node_of(task).is_some_and(Node::is_down);
+        (is_live(task), is_reachable, task.state() == TaskState::Running, task.created_index())
     });
     tasks.into_iter().map(|task| (task.slot_name(), task)).collect()
 }

@@ -182,7 +182,11 @@ async fn names_data_that_is_shared_or_not_protected() {
         (1, "type=bind,src=/srv/db", Some("bind mount /srv/db")),
         (1, "type=bind,src=/srv/db,ro", None),
         (1, "type=bind,src=/var/run/docker.sock", None),
-        (1, "src=dir,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv", Some("directory of volume dir")),
+        (
+            1,
+            "src=dir,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv",
+            Some("directory of volume dir"),
+        ),
     ] {
         let spec = Some(with_mounts("db", replicas, &[mount]));
         let new = Service { spec, ..Service::default() };
