@@ -42,7 +42,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         .map(|(node, local)| (node.id(), local.generation))
         .collect();
     recover_current_copy(pass, &mut volume, &reported);
-    record_conflicts(&mut volume, &reported);
+    record_conflicts(pass, &mut volume, &reported);
     retain_outdated_copies(&mut volume, &reported, pass.now);
 
     // An outdated copy may be the only data left while the current copy is unavailable.
@@ -100,8 +100,13 @@ fn max_plausible_generation(volume: &Volume) -> u64 {
 /// Suppose that a volume is restored on another node, and the cluster is then recovered from an
 /// earlier snapshot. Both nodes have a usable copy, and either may have received writes since. Only
 /// the user can choose between them.
-fn record_conflicts(volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
+fn record_conflicts(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
+    let is_recovered = volume.recovered_generation != 0;
+    let is_owner_up = pass.owner_of(volume).is_some_and(|owner| !owner.is_down());
     let oldest = match volume.recovered_generation {
+        // A second copy of the current generation comes from a cloned disk. It must not stop the
+        // tasks on the original.
+        0 if is_owner_up => volume.generation.saturating_add(1),
         0 => volume.generation,
         recovered => volume.generation.min(recovered.saturating_add(1)),
     };
@@ -111,7 +116,9 @@ fn record_conflicts(volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
     for &(node_id, generation) in reported {
         // An owner with another generation reports its current copy as missing instead.
         let is_on_other_node = volume.node_id().is_some_and(|owner| owner != node_id);
+        // A recovery also reverts the constraints, so they may exclude the node with the data.
         if is_on_other_node
+            && (is_recovered || may_own(pass, volume, node_id))
             && conflicting.contains(&generation)
             && !is_retained(volume, node_id, generation)
             && volume.conflicts.len() < MAX_CONFLICTS

@@ -224,3 +224,21 @@ fn abandoned_volume_does_not_adopt_the_data_of_a_running_task() {
     world.assert_runs_on("db", &world.volume("data").node_id);
     assert!(unbound.iter().all(|task| task.id != world.active_tasks("db")[0].id));
 }
+
+#[test]
+fn clone_or_excluded_node_cannot_stop_the_task() {
+    let mut world = world_with_db(|spec| constrain(spec, "node.id!=c"));
+    let volume = world.volume("data");
+    let report = |world: &mut World, node: &str, generation: u64| {
+        let (name, volume_id) = ("data".to_owned(), volume.id.clone());
+        world.report_volume(node, LocalVolume { name, volume_id, generation, ..Default::default() });
+        world.converge();
+    };
+
+    report(&mut world, "b", volume.generation);
+    report(&mut world, "c", volume.generation + 1);
+    world.assert_runs_on("db", "a");
+
+    report(&mut world, "b", volume.generation + 1);
+    assert!(world.pending_message("db").contains("may be newer"));
+}
