@@ -231,7 +231,8 @@ fn clone_or_excluded_node_cannot_stop_the_task() {
     let volume = world.volume("data");
     let report = |world: &mut World, node: &str, generation: u64| {
         let (name, volume_id) = ("data".to_owned(), volume.id.clone());
-        world.report_volume(node, LocalVolume { name, volume_id, generation, ..Default::default() });
+        world
+            .report_volume(node, LocalVolume { name, volume_id, generation, ..Default::default() });
         world.converge();
     };
 
