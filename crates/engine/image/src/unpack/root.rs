@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2};
+use nix::fcntl::{AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2, readlinkat};
 use nix::sys::stat::{
     FchmodatFlags, FileStat, Mode, SFlag, UtimensatFlags, fchmod, fchmodat, fstatat, futimens,
     makedev, mkdirat, mknodat, utimensat,
@@ -308,6 +308,15 @@ impl LayerRoot {
             }
         };
 
+        // As in Docker, the target of a dangling symlink is created. The recursion ends, because the
+        // kernel reports a chain of more than 40 symlinks as a loop, and not as a missing file.
+        if let Some(name) = missing.last().copied()
+            && let Ok(target) = readlinkat(&parent, name)
+        {
+            parent = self.create_beneath(&dir.join(target))?;
+            missing.pop();
+        }
+
         for name in missing.into_iter().rev() {
             mkdirat(&parent, name, Mode::S_IRWXU)?;
             self.implicit_dirs += 1;
@@ -340,11 +349,11 @@ fn open_beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     Err(Errno::EAGAIN)
 }
 
-/// Maps path resolution errors (a symlink loop, a dangling symlink, a non-directory or a mount
-/// point) to an unsafe entry error.
+/// Maps path resolution errors (a symlink loop, a non-directory or a mount point) to an unsafe
+/// entry error.
 fn check_resolved(path: &EntryPath, opened: nix::Result<OwnedFd>) -> Result<OwnedFd> {
     match opened {
-        Err(Errno::ELOOP | Errno::EEXIST | Errno::ENOTDIR | Errno::EXDEV) => {
+        Err(Errno::ELOOP | Errno::ENOTDIR | Errno::EXDEV) => {
             Err(path.unsafe_entry_error("path does not resolve through directories of this layer"))
         }
         other => with_entry_context(path, "resolve", other),

@@ -53,18 +53,12 @@ fn rejects_malicious_entries_without_escaping() {
         ("dot dot", tar().file("../outside/new", b"x")),
         ("dot dot inside", tar().file("a/../../outside/new", b"x")),
         ("dot dot directory", tar().dir("../outside")),
-        ("symlinked parent", tar().symlink("link", outside).file("link/new", b"x")),
-        ("symlinked parent of a directory", tar().symlink("link", outside).dir("link/new")),
-        ("symlinked parent, absolute", tar().symlink("link", "/tmp").file("link/new", b"x")),
         ("symlink loop", tar().symlink("a", "b").symlink("b", "a").file("a/x", b"")),
         ("link through a parent", tar().symlink("l", outside).hard_link("x", "l/secret")),
         ("hard link outside", tar().hard_link("x", "../outside/secret")),
         ("absolute hard link", tar().hard_link("x", "/etc/passwd")),
-        ("whiteout outside", tar().symlink("l", outside).file("l/.wh.secret", b"")),
-        ("opaque outside", tar().symlink("l", outside).file("l/.wh..wh..opq", b"")),
         ("whiteout of dot dot", tar().file("a/.wh...", b"")),
         ("empty whiteout target", tar().file("a/.wh.", b"")),
-        ("link in a symlink", tar().symlink("l", outside).file("f", b"").hard_link("l/f", "f")),
         ("file as a parent", tar().file("f", b"").file("f/x", b"")),
         ("root is a file", tar().file("/", b"")),
     ] {
@@ -86,6 +80,7 @@ fn symlinks_and_parent_components_resolve_within_layer() {
         (tar().dir("outside").symlink("l", "../outside").file("l/f", b"1"), "outside/f"),
         (tar().file("d/f", b"1").symlink("l", "/d").hard_link("g", "l/f"), "g"),
         (tar().file("a/../f", b"1"), "f"),
+        (tar().symlink("a", "b/c").symlink("b", "/d").file("a/e/f", b"1"), "d/c/e/f"),
         (tar().symlink("d/l", "../../outside").file("d/e/f", b"").file("d", b"1"), "d"),
     ] {
         let fixture = Fixture::new();
@@ -93,6 +88,31 @@ fn symlinks_and_parent_components_resolve_within_layer() {
 
         assert_eq!(fs::read(fixture.layer.join(expected)).unwrap(), b"1", "{expected}");
         assert!(fixture.outside_is_untouched(), "{expected}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn symlink_out_of_layer_leads_to_new_directory_in_it() {
+    let entries: [fn(RawTar) -> RawTar; 5] = [
+        |tar| tar.file("link/secret", b"x"),
+        |tar| tar.dir("link/new"),
+        |tar| tar.file("link/.wh.secret", b""),
+        |tar| tar.file("link/.wh..wh..opq", b""),
+        |tar| tar.file("f", b"").hard_link("link/f", "f"),
+    ];
+
+    for (add_entry, is_absolute) in entries.into_iter().flat_map(|add| [(add, false), (add, true)])
+    {
+        let fixture = Fixture::new();
+        let outside = fixture.dir.path().join("outside");
+        let target = if is_absolute { outside.to_str().unwrap() } else { "../outside" };
+
+        fixture.unpack(add_entry(RawTar::default().symlink("link", target))).unwrap();
+
+        assert!(fixture.layer.join(target.trim_start_matches(['.', '/'])).is_dir());
+        assert!(fixture.outside_is_untouched());
+        assert_eq!(xattr(&outside, "trusted.overlay.opaque"), None);
     }
 }
 
