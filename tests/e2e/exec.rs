@@ -139,13 +139,18 @@ fn exec_forwards_streams_exit_code_and_user() {
     wait_for_log(&cluster, "w1", "logged");
 
     // The command receives a hangup when its client disconnects.
-    let mut sleeping = cluster.ctl_command("m1", &["exec", "s.1", "sleep", "999"]);
-    let mut sleeping = sleeping.spawn().expect("failed to start swarmctl");
     let is_running = || sh(&[], "ps | grep -c '[s]leep 999'").stdout == "1\n";
-    eventually("the command is running", || if is_running() { Ok(()) } else { Err(String::new()) });
-    sleeping.kill().expect("failed to kill swarmctl");
-    sleeping.wait().expect("failed to wait for swarmctl");
-    eventually("the command has exited", || if is_running() { Err(String::new()) } else { Ok(()) });
+    for input in ["--env=STDIN=closed", "--interactive"] {
+        let mut sleeping = cluster.ctl_command("m1", &["exec", input, "s.1", "sleep", "999"]);
+        let mut sleeping =
+            sleeping.stdin(Stdio::piped()).spawn().expect("failed to start swarmctl");
+        eventually("the command is running", || is_running().then_some(()).ok_or_else(String::new));
+        sleeping.kill().expect("failed to kill swarmctl");
+        sleeping.wait().expect("failed to wait for swarmctl");
+        eventually("the command has exited", || {
+            (!is_running()).then_some(()).ok_or_else(String::new)
+        });
+    }
 }
 
 #[test]

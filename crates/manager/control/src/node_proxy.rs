@@ -16,6 +16,7 @@ use swarm_rpc::impersonation::Impersonation;
 use swarm_rpc::node_engine_client::NodeEngineClient;
 use swarm_rpc::prelude::*;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Response, Status, Streaming};
@@ -87,10 +88,15 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
             // The client's stream has failed. Ending the forwarded stream would look like a regular
-            // end of input to the node, so it stalls instead, until the cancellation of the whole
-            // call reaches the node.
+            // end of input to the node, so it stalls instead, until the whole call is canceled.
             Err(_) => Either::Right(future::pending()),
         });
+
+        // The call to the node is reset only once both of its streams are gone. If this one stayed
+        // open, an idle shell would never learn that its client has disconnected.
+        let canceled = CancellationToken::new();
+        let remaining = remaining.take_until(canceled.clone().cancelled_owned());
+        let cancel_guard = canceled.drop_guard();
         let mut outbound = Request::new(stream::iter([first_chunk]).chain(remaining));
 
         // The node authorizes and charges the original caller instead of this manager.
@@ -109,8 +115,8 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             })?;
 
         let chunks = response.into_inner().map(move |chunk| {
-            // The stream owns the reservation, so the memory stays charged until it is dropped.
-            let _reservation = &reservation;
+            // The stream owns both, so the call and its memory last until it is dropped.
+            let _until_dropped = (&reservation, &cancel_guard);
             chunk.map_err(|status| {
                 map_node_error(status, format_args!("lost connection to node {hostname}"))
             })
