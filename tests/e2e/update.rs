@@ -4,7 +4,8 @@ use support::{Cluster, eventually};
 
 /// Arguments for a task that appends its start and stop, with the version `$V`, to a journal file
 /// on a volume shared by all tasks.
-const JOURNAL_TASK_ARGS: &str = "--mount type=volume,source=journal,target=/j busybox sh -c \
+const JOURNAL_TASK_ARGS: &str = "\
+    --mount source=journal,target=/j,volume-label=swarm.sharing=all busybox sh -c \
     'echo start $V >>/j/log; trap \"echo stop $V >>/j/log; exit 0\" TERM; \
      while :; do sleep 0.05; done'";
 

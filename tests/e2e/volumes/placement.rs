@@ -30,6 +30,7 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
     assert_eq!(exec(&cluster, "db", "ls /data; echo new > /data/file"), "");
 
     cluster.lab().reconnect("w1").expect("failed to reconnect node");
+    wait_output(&cluster, "node inspect --format '{{.Status.State}}' w1", "ready");
     wait_on(&cluster, "kept", "w1");
     assert_eq!(exec(&cluster, "kept", "cat /data/file"), "kept");
     // The outdated copy on w1 must not come back.
