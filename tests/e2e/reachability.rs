@@ -19,7 +19,7 @@ fn workers_behind_nat_can_be_managed_and_exchange_volumes() {
     let destination = if source == "w1" { "w2" } else { "w1" };
 
     run(&format!("head -c 4000000 /dev/urandom > {dir}/in && swarmctl cp {dir}/in db.1:/data/f"));
-    assert_eq!(run("swarmctl container logs db.1"), "started");
+    assert!(run("swarmctl container logs db.1").ends_with("| started"));
     assert!(run("swarmctl stats --no-stream db.1").contains("db.1"));
 
     run(&format!("swarmctl volume move data {destination}"));

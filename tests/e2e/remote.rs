@@ -130,7 +130,7 @@ fn enforces_role_permissions() {
         format!("service create -d --label {STACK_LABEL} --name shop_db -p 5432:80 busybox");
     eventually("the managers detect the port conflict", || {
         let outcome = remote.ctl("ops", &create);
-        if outcome.stderr.contains("port 5432 is used by process ") {
+        if outcome.stderr.contains("port 5432 is used by a host process") {
             return Ok(());
         }
         remote.ctl("ops", "service rm shop_db");
