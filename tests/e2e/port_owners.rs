@@ -40,7 +40,8 @@ fn earlier_owner_keeps_its_port_and_is_named() {
     let owner = format!("already used by container {}", &container[..12]);
     eventually("a change of the service names the owners", || {
         let outcome = cluster.shell("m1", "swarmctl service update -d --label-add a=b late");
-        let has_owners = outcome.stderr.contains(&owner) && outcome.stderr.contains("by process ");
+        let has_owners =
+            outcome.stderr.contains(&owner) && outcome.stderr.contains("by a host process");
         if has_owners { Ok(()) } else { Err(format!("{outcome:?}")) }
     });
     assert!(cluster.shell("m1", "swarmctl doctor").stdout.contains(&owner));
