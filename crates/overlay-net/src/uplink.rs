@@ -45,7 +45,17 @@ pub(crate) fn network_end(slot: Slot) -> Ipv4Addr {
 /// Returns the source address of a network's IPv6 egress. The host does not forward packets with a
 /// link-local source.
 pub(crate) fn network_end6(slot: Slot) -> Ipv6Addr {
-    Ipv6Addr::from_bits(IPV6_PREFIX.to_bits() | u128::from(network_end(slot).to_bits()))
+    to_ipv6(network_end(slot))
+}
+
+/// Returns the source address of the host's ICMPv6 errors. A host without IPv6 connectivity would
+/// otherwise use its link-local address, and containers would time out instead of failing.
+pub(crate) fn host_end6(slot: Slot) -> Ipv6Addr {
+    to_ipv6(host_end(slot))
+}
+
+fn to_ipv6(address: Ipv4Addr) -> Ipv6Addr {
+    Ipv6Addr::from_bits(IPV6_PREFIX.to_bits() | u128::from(address.to_bits()))
 }
 
 #[cfg(test)]

@@ -202,12 +202,15 @@ impl Network {
             }
         }
 
-        if !host.links.addresses6().await?.contains(&(host_link, uplink::HOST_LINK_LOCAL)) {
-            // Disabling IPv6 for all interfaces of the host also affects this one.
-            let settings = sysctl::static_link_ipv6(&naming::uplink(&self.record.id));
-            sysctl::write(host.links.ns(), settings).await?;
-            host.links.add_host_address(host_link, uplink::HOST_LINK_LOCAL.into()).await?;
-            changes.record(ObjectKind::Address, uplink::HOST_LINK_LOCAL);
+        let current = host.links.addresses6().await?;
+        for address in [uplink::HOST_LINK_LOCAL, uplink::host_end6(self.record.slot)] {
+            if !current.contains(&(host_link, address)) {
+                // Disabling IPv6 for all interfaces of the host also affects this one.
+                let settings = sysctl::static_link_ipv6(&naming::uplink(&self.record.id));
+                sysctl::write(host.links.ns(), settings).await?;
+                host.links.add_host_address(host_link, address.into()).await?;
+                changes.record(ObjectKind::Address, address);
+            }
         }
 
         // The host's routing table may be very large, so the route is replaced without reading it.
