@@ -9,9 +9,10 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
 /// certificates and container output.
-const NON_SECRET_FIELDS: [&str; 29] = [
+const NON_SECRET_FIELDS: [&str; 31] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
+    "FollowSpec.registry_auth_secret",
     "FollowSpec.webhook_secret",
     "InitRequest.data_path_addr",
     "JoinRequest.data_path_addr",
@@ -19,6 +20,8 @@ const NON_SECRET_FIELDS: [&str; 29] = [
     "NodeDescription.data_path_addr",
     "PeerAssignment.data_path_addr",
     "RemoveSecretRequest.secret",
+    // TLS records of a connection between two other nodes.
+    "ReverseChunk.data",
     "RouteCertificate.secret",
     "RouteCertificate.key_secret",
     "SecretReference.secret_id",
