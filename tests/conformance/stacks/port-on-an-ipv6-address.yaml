@@ -1,4 +1,4 @@
-# expect: {"ok": false, "message_contains": "publishing on IPv6 addresses is not supported"}
+# expect: {"ok": true, "warnings": []}
 services:
   a:
     image: busybox

@@ -70,6 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn subnet_selects_a_local_address_instead_of_all() {
         let request = |subnet: &str| {
             let port = parse_long(&format!("mode=host,published=80,target=80,host_ip={subnet}"));
