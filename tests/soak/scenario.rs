@@ -21,7 +21,7 @@ pub enum Target {
     Worker,
 }
 
-/// What `doctor` must report while a fault is active. It may never blame a healthy node.
+/// The report that `doctor` must give during a fault. It may never blame a healthy node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
     /// A problem of the node with one of these codes.

@@ -31,22 +31,22 @@ pub struct MemberState {
 /// Why a voter is not healthy, as observed by the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberFault {
-    /// It neither responds to the leader nor calls it.
+    /// The voter neither responds to the leader nor calls it.
     Unreachable,
-    /// It calls other members, but they cannot call it.
+    /// The voter calls other members, but they cannot call it.
     RejectsConnections,
-    /// It receives the log, but cannot call the leader.
+    /// The voter receives the log, but cannot call the leader.
     CannotReachLeader,
     /// A write to its log has been in progress for seconds.
     DiskStalled,
-    /// It responds to heartbeats, but its log does not advance.
+    /// The voter responds to heartbeats, but its log does not advance.
     NotReplicating,
     /// A second process claims its Raft ID.
     Cloned {
         /// Address of the clone as `host:port`.
         addr: String,
     },
-    /// It recently started from an earlier image of its disk, and is replicating again.
+    /// The voter recently started from an earlier image of its disk, and is replicating again.
     Reverted,
 }
 

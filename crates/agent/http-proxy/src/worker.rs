@@ -128,12 +128,17 @@ mod tests {
         let (release, released) = mpsc::channel::<()>();
         workers.handles()[count() - 1].spawn(async move { released.recv() });
 
+        let (respond, responses) = mpsc::channel();
         std::thread::scope(|scope| {
-            let check = scope.spawn(|| workers.wait_until_responsive());
-            std::thread::sleep(Duration::from_millis(200));
-            let is_finished = check.is_finished();
+            scope.spawn(|| {
+                workers.wait_until_responsive();
+                respond.send(()).unwrap();
+            });
+            let early_response = responses.recv_timeout(Duration::from_millis(200));
             drop(release);
-            assert!(!is_finished);
+
+            assert!(early_response.is_err());
+            responses.recv_timeout(Duration::from_secs(60)).unwrap();
         });
     }
 }

@@ -125,7 +125,7 @@ impl Node {
     }
 
     /// Returns the address from which the node connects to the managers, or an empty string if that
-    /// is one of its own.
+    /// is a local address.
     pub fn observed_addr(&self) -> &str {
         self.status.as_ref().map_or("", |status| &status.observed_addr)
     }

@@ -184,7 +184,7 @@ struct Converter<'a> {
     volume_policies: BTreeMap<String, VolumePolicy>,
     /// Secrets that hold the encrypted env files of the services.
     env_file_secrets: Vec<sops::EnvFileSecret>,
-    /// The Dockerfile or context for lack of which the current service is not built.
+    /// The missing Dockerfile or context that prevents a build of the current service.
     missing_build_file: Option<std::path::PathBuf>,
     /// Configs that hold the files of a repository that services mount.
     repository_files: Vec<repository_file::RepositoryFile>,

@@ -23,7 +23,7 @@ const MAX_CLOCK_OFFSET: i64 = 20 * 365 * 24 * 3600;
 /// A fault and the hosts that have it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fault {
-    /// What fails.
+    /// The kind of failure.
     pub kind: FaultKind,
     /// The affected hosts. A network fault applies between these and all other hosts.
     pub hosts: Vec<String>,

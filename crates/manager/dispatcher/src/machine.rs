@@ -46,7 +46,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
 const CLONE_REMEDY: &str =
     "to make the clone a new node, run 'swarmctl leave' and then 'swarmctl join' on it";
 
-/// What this leader knows about machines in addition to the store.
+/// This leader's knowledge of machines, in addition to the store.
 #[derive(Default)]
 pub(crate) struct Machines {
     /// The latest stamp of each node. Storing each one would cost a commit every few seconds.

@@ -93,7 +93,7 @@ fn is_canonical_unicast(text: &str) -> bool {
     is_unicast && addr.to_canonical().to_string() == text
 }
 
-/// Returns the address from which a node connects, or an empty string if that is one of its own.
+/// Returns the address from which a node connects, or an empty string if that is a local address.
 /// `updated` is the `stored` node with the description that it has just sent.
 pub(super) fn observed_addr(stored: &Node, updated: &Node, remote_ip: Option<IpAddr>) -> String {
     let Some(description) = updated.description.as_ref() else { return String::new() };

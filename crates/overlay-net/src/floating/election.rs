@@ -27,12 +27,12 @@ const INELIGIBLE_RIVAL_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time for which a holder that has become ineligible waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What this node may do with a floating address.
+/// This node's right to a floating address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eligibility {
-    /// It must hand the address over.
+    /// The node must hand the address over.
     None,
-    /// It may keep the address, but not take it.
+    /// The node may keep the address, but not take it.
     Keep,
     Acquire,
 }

@@ -37,12 +37,12 @@ pub(super) struct Interface {
     pub host_macs: BTreeSet<Mac>,
 }
 
-/// How the host has the floating address.
+/// The state of the floating address on the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignment {
     None,
     Floating,
-    /// It was configured by another program.
+    /// Configured by another program.
     Static,
 }
 

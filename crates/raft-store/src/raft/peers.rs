@@ -1,4 +1,4 @@
-//! What the members know about each other besides the Raft protocol.
+//! The members' knowledge of each other in addition to the Raft protocol.
 //!
 //! Every request and response carries the sender's [`PeerStatus`]. It reveals a reverted disk
 //! (`reversion`), and gives the leader the facts from which `health` decides whether to hand over.

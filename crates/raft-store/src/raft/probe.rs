@@ -30,7 +30,7 @@ enum LeaderCheck {
     Usable,
     /// Its heartbeats arrived during the whole check, but it did not respond to any probe.
     Unreachable,
-    /// It no longer leads, or its heartbeats have stopped.
+    /// The member no longer leads, or its heartbeats have stopped.
     Gone,
 }
 

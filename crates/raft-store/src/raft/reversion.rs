@@ -16,7 +16,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Omits a last entry of an earlier term. The leader may replace such an entry, but it never
-    /// removes one of its own.
+    /// removes one that it wrote.
     pub(crate) fn irrevocable(self) -> Self {
         Self { last: self.last.filter(|last| last.leader_id.term == self.term), ..self }
     }

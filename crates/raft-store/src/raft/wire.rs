@@ -190,7 +190,7 @@ pub(crate) struct PeerStatus {
     /// Raft ID of the recipient.
     #[prost(uint64, tag = "2")]
     pub(crate) target: u64,
-    /// What the sender has on its disk.
+    /// The state of the sender's disk.
     #[prost(message, optional, tag = "3")]
     pub(crate) progress: Option<ProgressRecord>,
     /// The highest progress that the recipient has reported to the sender.

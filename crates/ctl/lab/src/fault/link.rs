@@ -67,7 +67,7 @@ fn ruleset(record: &LabRecord, faults: &[Fault]) -> String {
     )
 }
 
-/// What a fault does to the packets on a path.
+/// The effect of a fault on the packets on a path.
 struct Rule {
     condition: String,
     action: String,

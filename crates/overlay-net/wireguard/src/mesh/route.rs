@@ -57,7 +57,7 @@ impl Route {
     }
 }
 
-/// What to send in one round of a check.
+/// The probes to send in one round of a check.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Round {
     /// The ID and the route of each probe.

@@ -138,15 +138,15 @@ impl<'a> Timers<'a> {
     }
 
     /// Sends a handshake or a keepalive. Lost messages are retransmitted later.
-    fn send(&self, peer: &Peer, message: &[u8]) {
-        let routes = if message.starts_with(&MESSAGE_HANDSHAKE_INIT) {
+    fn send(&self, peer: &Peer, packet: &[u8]) {
+        let routes = if packet.starts_with(&MESSAGE_HANDSHAKE_INIT) {
             peer.routes().for_handshake(&self.relays)
         } else {
             Vec::from_iter(peer.routes().current())
         };
 
         for route in routes {
-            peer.send(self.socket, route, message);
+            peer.send(self.socket, route, packet);
         }
     }
 }

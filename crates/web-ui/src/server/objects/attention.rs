@@ -1,4 +1,4 @@
-//! What needs attention: the leader's problems and the latest deployments. The first page shows
+//! The leader's problems and the latest deployments. The first page shows
 //! those of the cluster, and the page of a stack or service shows its own problems.
 
 use std::cmp::Reverse;
