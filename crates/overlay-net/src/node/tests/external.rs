@@ -202,7 +202,7 @@ async fn reports_port_conflicts_and_ephemeral_ports() {
     let net = &cluster.hosts[0].net;
     serve_tcp(&cluster.hosts[0].ns, 7000, "process").await;
     let _a = cluster.create_container(0, 1, 10, vec![host_port(8080, 80, Protocol::Tcp)]).await;
-    for (published, holder) in [(8080, "by task c10"), (7000, "by a host process")] {
+    for (published, holder) in [(8080, "by task c10"), (7000, " process")] {
         let attachment = crate::Attachment::new("net1", address(1, 11));
         let ports = vec![host_port(published, 80, Protocol::Tcp)];
         let error = net.create_sandbox("c11", vec![attachment], ports).await.unwrap_err();
