@@ -221,6 +221,7 @@ impl Network {
         let replaced = ReplacedState {
             routing: old_routing,
             removed_backends: self.removed_backends(table, &interfaces),
+            unreachable: table.unreachable.clone(),
         };
         Ok((KernelState { interfaces, routing }, replaced))
     }
@@ -295,6 +296,17 @@ impl Network {
         if !removed.is_empty() {
             self.conntrack
                 .delete(move |flow| removed.iter().any(|address| flow.involves(*address)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the conntrack entries that still wait for a first reply from an unreachable backend.
+    /// Otherwise every retransmitted SYN would follow the first one until the client gives up.
+    async fn delete_unanswered_flows(&self, unreachable: BTreeSet<Ipv4Addr>) -> Result<()> {
+        if !unreachable.is_empty() {
+            self.conntrack
+                .delete(move |flow| !flow.is_answered && unreachable.contains(&flow.reply.source))
                 .await?;
         }
         Ok(())

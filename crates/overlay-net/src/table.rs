@@ -80,6 +80,9 @@ pub struct NetworkTable {
     pub endpoints: Vec<RemoteEndpoint>,
     /// Additional IPv6 addresses of the containers in `endpoints`, keyed by their IPv4 address.
     pub static_ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
+    /// The addresses in `endpoints` that packets do not reach. Connections that they have not
+    /// answered yet select a backend again with their next packet.
+    pub unreachable: BTreeSet<Ipv4Addr>,
     /// Virtual IPs of services.
     pub vips: Vec<Vip>,
 }

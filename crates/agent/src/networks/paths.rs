@@ -125,6 +125,7 @@ pub(super) fn avoid_unreachable(table: &mut NetworkTable, unreachable: &BTreeSet
             vip.backends.retain(|backend| !avoided.contains(backend));
         }
     }
+    table.unreachable = avoided;
 }
 
 /// Adds the addresses through which this node joined to the endpoints of the managers. A manager
@@ -159,6 +160,7 @@ mod tests {
         avoid_unreachable(&mut table, &unreachable);
         assert_eq!(table.vips[0].backends, [local]);
         assert_eq!(table.endpoints.len(), 2, "routes should remain");
+        assert!(table.unreachable.contains(&remote) && !table.unreachable.contains(&local));
 
         table.vips[0].backends = vec![remote];
         avoid_unreachable(&mut table, &unreachable);

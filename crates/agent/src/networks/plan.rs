@@ -86,6 +86,7 @@ pub fn network_table(
             .flat_map(|endpoint| &endpoint.backends)
             .filter_map(static_ipv6)
             .collect(),
+        unreachable: Default::default(),
         peers,
         vips: endpoints.iter().filter_map(|endpoint| vip_config(endpoint, is_ingress)).collect(),
     })

@@ -43,6 +43,8 @@ pub(crate) struct Tuple {
 pub(crate) struct Flow {
     pub original: Tuple,
     pub reply: Tuple,
+    /// Whether the server has sent any packet.
+    pub is_answered: bool,
     /// Whether the flow is an [`InFlightFlow`].
     is_in_flight: bool,
     /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client
@@ -187,6 +189,7 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let mut reply = None;
     let mut encoded_reply = Vec::new();
     let mut id = Vec::new();
+    let mut status = None;
     let mut is_in_flight = false;
 
     for (kind, value) in attributes(bytes) {
@@ -196,13 +199,15 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
                 reply = parse_tuple(value);
                 encoded_reply = value.to_vec();
             }
+            CTA_STATUS => status = value.try_into().ok().map(u32::from_be_bytes),
             CTA_PROTOINFO => is_in_flight = parse_in_flight(value).unwrap_or(false),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }
     }
 
-    Some(Flow { original: original?, reply: reply?, is_in_flight, encoded_reply, id })
+    let is_answered = status? & IPS_SEEN_REPLY != 0;
+    Some(Flow { original: original?, reply: reply?, is_answered, is_in_flight, encoded_reply, id })
 }
 
 /// Returns whether a `CTA_PROTOINFO` attribute describes an [`InFlightFlow`], or `None` if the

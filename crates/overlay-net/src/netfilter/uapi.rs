@@ -152,6 +152,7 @@ pub const IPCTNL_MSG_CT_DELETE: c_int = 2;
 pub const IPCTNL_MSG_CT_GET_STATS: c_int = 5;
 pub const CTA_TUPLE_ORIG: u16 = 1;
 pub const CTA_TUPLE_REPLY: u16 = 2;
+pub const CTA_STATUS: u16 = 3;
 pub const CTA_PROTOINFO: u16 = 4;
 pub const CTA_ID: u16 = 12;
 pub const CTA_TUPLE_IP: u16 = 1;
@@ -174,6 +175,8 @@ pub const NF_CT_STATE_ESTABLISHED: u32 = 1 << 1;
 pub const NF_CT_STATE_RELATED: u32 = 1 << 2;
 /// [`libc::NFT_CT_STATE`] bit that is set for the first packet of a connection.
 pub const NF_CT_STATE_NEW: u32 = 1 << 3;
+/// Status bit that is set once the server has sent a packet.
+pub const IPS_SEEN_REPLY: u32 = 1 << 1;
 /// [`libc::NFT_CT_STATUS`] bit that is set for connections with destination NAT.
 pub const IPS_DST_NAT: u32 = 1 << 5;
 

@@ -43,6 +43,8 @@ pub(crate) struct ReplacedState {
     pub routing: Routing,
     /// Removed backends, whether or not they had a route.
     pub removed_backends: Vec<Ipv4Addr>,
+    /// Endpoints that keep their routes, but lose the connections that they have not answered.
+    pub unreachable: BTreeSet<Ipv4Addr>,
 }
 
 impl Routing {
@@ -146,7 +148,7 @@ impl Network {
         current: &KernelState,
         changes: &mut Changes,
     ) -> Result<()> {
-        let ReplacedState { routing: old, removed_backends: mut removed_addresses } = old;
+        let ReplacedState { routing: old, removed_backends: mut removed_addresses, unreachable } = old;
         let routing = &current.routing;
         let vxlan = current.interfaces.vxlan;
 
@@ -158,6 +160,7 @@ impl Network {
         }
         removed_addresses.extend(stale_routes.iter().map(Ipv4Net::addr));
         self.delete_flows(removed_addresses).await?;
+        self.delete_unanswered_flows(unreachable).await?;
 
         for to in stale_routes {
             self.links.delete_route(to).await?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use super::harness::*;
@@ -95,6 +95,36 @@ async fn flow_deletion_spares_a_new_flow_from_the_same_client_port() {
         let (deleted, ()) = tokio::join!(deletion, replacement);
         assert_eq!(deleted.unwrap(), 0, "the new flow should not be deleted");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn only_unanswered_flows_leave_an_unreachable_backend() {
+    let cluster = TestCluster::new(2).await;
+    let endpoints = [(0, 10), (1, 11), (1, 12)];
+    cluster.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11])]).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+
+    // The first backend responds on port 53, and ignores the requests to port 54.
+    let first = cluster.create_container(1, 1, 11, vec![]).await;
+    serve_udp(&first, 53, "11").await;
+    let _silent = first.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 54))).await.unwrap().unwrap();
+    let second = cluster.create_container(1, 1, 12, vec![]).await;
+    serve_udp(&second, 53, "12").await;
+    serve_udp(&second, 54, "12").await;
+
+    let answered = connect_udp(&client, (address(1, 5), 53)).await;
+    assert_eq!(udp_round_trip(&answered).unwrap(), "11 10.0.1.10");
+    let unanswered = connect_udp(&client, (address(1, 5), 54)).await;
+    udp_round_trip(&unanswered).expect_err("the first backend should not respond");
+
+    let mut table = cluster.table(1, 0, &endpoints);
+    table.vips = vec![vip(1, 5, &[12])];
+    table.unreachable = BTreeSet::from([address(1, 11)]);
+    cluster.hosts[0].net.apply(table).await.unwrap();
+
+    assert_eq!(udp_round_trip(&unanswered).unwrap(), "12 10.0.1.10");
+    assert_eq!(udp_round_trip(&answered).unwrap(), "11 10.0.1.10");
 }
 
 /// Counts the conntrack entries with source port `port` in the overlay network's namespace on
