@@ -175,7 +175,7 @@ fn table() -> NetworkTable {
             mtu: None,
         }],
         static_ipv6: Default::default(),
-unreachable: Default::default(),
+        unreachable: Default::default(),
         endpoints: (0..SERVICES).flat_map(backends).map(remote).collect(),
         vips: (0..SERVICES).map(vip).collect(),
     }

@@ -69,7 +69,7 @@ pub(crate) fn sample_table() -> NetworkTable {
             mtu: None,
         }],
         static_ipv6: Default::default(),
-unreachable: Default::default(),
+        unreachable: Default::default(),
         endpoints: vec![RemoteEndpoint {
             address: "10.0.1.9".parse().unwrap(),
             node_address: "10.0.1.3".parse().unwrap(),

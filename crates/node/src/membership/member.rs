@@ -13,6 +13,7 @@ use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::session_state::SessionState;
 use swarm_agent::{Agent, AgentConfig, NodeInfo, PeerService};
 use swarm_api::NodeRole;
+use swarm_budget::Pool;
 use swarm_ca::{Credentials, Identity};
 use swarm_controller::clock::Clock;
 use swarm_manager::raft::discovery::AnnounceResult;
@@ -250,6 +251,7 @@ impl Member {
             credentials: credentials.clone(),
             session: agent.session(),
             managers: managers.watch_addresses(),
+            transfer_runtime: host.budgets.runtime(Pool::Transfer).clone(),
         };
         self.tracker.spawn(cancel.clone().run_until_cancelled_owned(reverse.run(accepted)));
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{ApiClient, ClientRole, NodeRole};
 use swarm_budget::{CALLER_HEADER, Caller, Tier};
-use swarm_ca::Caller as Identity;
+use swarm_ca::{Caller as Identity, Traffic};
 use tonic::codegen::http::Request;
 
 /// Path prefix of the RPCs that keep a node's session alive.
@@ -28,6 +28,20 @@ pub fn client_caller(client: &ApiClient, is_read_only_port: bool) -> Caller {
 }
 
 /// Returns the budget owner for a connection on the cluster port.
+///
+/// The tasks of one owner take turns. If a node's transfers had the same owner as the connection of
+/// its session, each heartbeat would wait for all of them.
+pub fn connection_owner(identity: &Identity, remote: SocketAddr, traffic: Traffic) -> Caller {
+    let peer = peer_caller(identity, remote, &SessionState::default());
+    let is_node = matches!(identity, Identity::Node { .. });
+    if is_node && traffic == Traffic::Transfer { transfers_of(&peer) } else { peer }
+}
+
+fn transfers_of(peer: &Caller) -> Caller {
+    Caller::new(Tier::Transfer, format!("transfers of {peer}"))
+}
+
+/// Returns the budget owner for a peer on the cluster port.
 pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionState) -> Caller {
     let Identity::Node { node_id, role, .. } = identity else {
         return Caller::from_address(Tier::Anonymous, remote.ip());
@@ -78,7 +92,7 @@ pub fn request_owner<B>(
     // A transfer uses as much CPU time as it can get, which must not throttle the node's other requests
     // and its connections.
     if TRANSFER_PATHS.contains(&request.uri().path()) {
-        return BudgetOwner::Peer(Caller::new(peer.tier, format!("transfers of {peer}")));
+        return BudgetOwner::Peer(transfers_of(&peer));
     }
 
     BudgetOwner::Peer(peer)
@@ -119,7 +133,19 @@ mod tests {
         let heartbeat = owner("w1", worker, "/swarm.v1.Dispatcher/Heartbeat");
         assert_eq!(heartbeat, peer(Tier::Worker, "session of node w1"));
         for path in TRANSFER_PATHS {
-            assert_eq!(owner("w1", worker, path), peer(Tier::Worker, "transfers of node w1"));
+            assert_eq!(owner("w1", worker, path), peer(Tier::Transfer, "transfers of node w1"));
         }
+    }
+
+    #[test]
+    fn only_nodes_get_a_separate_budget_for_transfers() {
+        let remote = "10.0.0.9:1".parse().unwrap();
+        let node =
+            Identity::Node { node_id: "w1".into(), role: NodeRole::Worker, cluster_id: "c".into() };
+        let tier = |identity, traffic| connection_owner(identity, remote, traffic).tier;
+
+        assert_eq!(tier(&node, Traffic::Control), Tier::Worker);
+        assert_eq!(tier(&node, Traffic::Transfer), Tier::Transfer);
+        assert_eq!(tier(&Identity::Anonymous, Traffic::Transfer), Tier::Anonymous);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use swarm_access::authorize::required_role;
 use swarm_agent::session_state::SessionState;
 use swarm_budget::Account;
-use swarm_ca::{Caller, ClientConnection, ClientInfo};
+use swarm_ca::{Caller, ClientConnection, ClientInfo, Keepalive};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,7 +21,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tower::Service;
 
-use super::grpc::{self, Http2Server, Keepalive};
+use super::grpc::{self, Http2Server};
 use super::router::Router;
 
 /// Keepalive settings, generous enough for slow links between users and the cluster.

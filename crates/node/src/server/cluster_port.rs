@@ -4,13 +4,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::Either;
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
 use swarm_budget::{Budgets, Caller, Permit, Pool, Tier, address_key};
-use swarm_ca::{Connection, Credentials, Transport};
+use swarm_ca::{Connection, Credentials, Transport, configure_socket};
 use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -22,7 +21,7 @@ use tonic::codegen::http::{Request, Response};
 use super::ACCEPT_RETRY_DELAY;
 use super::callers::{self, BudgetOwner};
 use super::connection::{ConnectionInfo, ConnectionLimits, LimitedConnection};
-use super::grpc::{self, Http2Server, Keepalive};
+use super::grpc::{self, Http2Server};
 use super::router::Router;
 
 /// Maximum number of concurrent handshakes, sized for all nodes of a cluster reconnecting
@@ -30,9 +29,6 @@ use super::router::Router;
 const MAX_HANDSHAKES: usize = 512;
 /// Maximum number of concurrent handshakes from one address.
 const MAX_HANDSHAKES_PER_ADDRESS: usize = 128;
-/// Keepalive settings. Streams to an unreachable node must fail within seconds.
-const KEEPALIVE: Keepalive =
-    Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(4) };
 
 /// Remote address of reverse connections, whose origin is known only from their certificate.
 const REVERSE_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -112,10 +108,16 @@ impl ClusterPort {
 
         // The manager list may change while the connection is open, so the connection's budget
         // depends only on the certificate. Each request's budget is selected with the current list.
-        let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
-        let account = self.budgets.account(peer);
-        let http2 =
-            Http2Server { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
+        let traffic = connection.traffic();
+        let http2 = Http2Server {
+            account: self.budgets.account(callers::connection_owner(
+                info.caller(),
+                remote,
+                traffic,
+            )),
+            keepalive: Some(traffic.server_keepalive()),
+            cancel: self.cancel.clone(),
+        };
         let serving = http2.serve(connection, move |request| self.handle_request(&info, request));
 
         // Handle eviction outside the budget, because a throttled connection would detect it late
@@ -187,6 +189,7 @@ async fn accept(
         accepted = listener.accept() => accepted?,
         Some(stream) = reverse.recv() => return Ok((Box::new(stream), REVERSE_ADDR)),
     };
-    let _ = tcp.set_nodelay(true);
+    // This fails only for a connection that is already closed, which the handshake reports.
+    let _ = configure_socket(&tcp);
     Ok((Box::new(tcp), remote))
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_budget::{Activity, Budgets, ConnectionLimit, address_key};
-use swarm_ca::{Caller, Connection};
+use swarm_ca::{Caller, Connection, Traffic};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -183,6 +183,10 @@ pub struct LimitedConnection {
 }
 
 impl LimitedConnection {
+    pub fn traffic(&self) -> Traffic {
+        self.connection.traffic()
+    }
+
     pub fn info(&self) -> &ConnectionInfo {
         &self.info
     }

@@ -13,6 +13,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarm_budget::{Account, Protocol, Tier};
+use swarm_ca::Keepalive;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -43,13 +44,6 @@ const SMALL_SEND_BUFFER: usize = 16 << 10;
 /// Streams allowed above the request limit, so that a caller gets an error instead of queueing
 /// silently.
 const EXTRA_STREAMS: u32 = 64;
-
-/// Ping settings that detect a dead peer.
-#[derive(Debug, Clone, Copy)]
-pub struct Keepalive {
-    pub interval: Duration,
-    pub timeout: Duration,
-}
 
 /// HTTP/2 server settings for one connection.
 pub struct Http2Server {

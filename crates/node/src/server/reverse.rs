@@ -22,6 +22,7 @@ use swarm_ca::{Attempt, Credentials, Fallback, Transport};
 use swarm_rpc::reverse_connections_client::ReverseConnectionsClient;
 use swarm_rpc::{ReverseChunk, ReverseListenRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, ReadHalf, WriteHalf};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -45,6 +46,8 @@ pub struct ReverseConnections {
     pub session: watch::Receiver<SessionState>,
     /// Addresses of the known managers.
     pub managers: watch::Receiver<Vec<String>>,
+    /// Runs the accepted connections, apart from the threads that send heartbeats.
+    pub transfer_runtime: Handle,
 }
 
 impl ReverseConnections {
@@ -58,6 +61,7 @@ impl ReverseConnections {
             from_managers: Arc::new(Semaphore::new(MAX_FROM_MANAGERS)),
             from_workers: Arc::new(Semaphore::new(MAX_FROM_WORKERS)),
             connections: JoinSet::new(),
+            transfer_runtime: self.transfer_runtime.clone(),
         };
 
         let mut session = self.session.clone();
@@ -169,6 +173,7 @@ struct Listener {
     from_managers: Arc<Semaphore>,
     from_workers: Arc<Semaphore>,
     connections: JoinSet<()>,
+    transfer_runtime: Handle,
 }
 
 impl Listener {
@@ -205,7 +210,7 @@ impl Listener {
             let manager = session.manager_addr.clone();
             let opening = open(self.credentials.clone(), manager, Side::Accept, request.id);
             let accepted = self.accepted.clone();
-            self.connections.spawn(async move {
+            let connection = async move {
                 let _until_closed = permit;
                 match opening.await {
                     Ok((stream, receiver)) => {
@@ -217,7 +222,8 @@ impl Listener {
                         tracing::debug!(reason = status.message(), "failed to accept connection");
                     }
                 }
-            });
+            };
+            self.connections.spawn_on(connection, &self.transfer_runtime);
         }
         Ok(())
     }
@@ -238,7 +244,7 @@ async fn open(
     target: String,
 ) -> Result<(DuplexStream, Receiver), Status> {
     let channel = credentials
-        .manager_channel(&manager)
+        .manager_transfer_channel(&manager)
         .map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = ReverseConnectionsClient::new(channel);
 

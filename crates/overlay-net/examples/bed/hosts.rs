@@ -153,7 +153,7 @@ pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
             mtu: None,
         }],
         static_ipv6: Default::default(),
-unreachable: Default::default(),
+        unreachable: Default::default(),
         endpoints: remote.iter().map(remote_endpoint).collect(),
         vips: vec![],
     }

@@ -224,7 +224,7 @@ impl Network {
             encrypted: false,
             peers: Vec::new(),
             static_ipv6: Default::default(),
-unreachable: Default::default(),
+            unreachable: Default::default(),
             endpoints: Vec::new(),
             vips: Vec::new(),
         }

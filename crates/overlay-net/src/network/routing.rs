@@ -148,7 +148,8 @@ impl Network {
         current: &KernelState,
         changes: &mut Changes,
     ) -> Result<()> {
-        let ReplacedState { routing: old, removed_backends: mut removed_addresses, unreachable } = old;
+        let ReplacedState { routing: old, removed_backends: mut removed_addresses, unreachable } =
+            old;
         let routing = &current.routing;
         let vxlan = current.interfaces.vxlan;
 

@@ -15,17 +15,19 @@ use crate::tier::Pool;
 /// stopped.
 #[derive(Debug)]
 pub struct Runtimes {
+    transfer: Runtime,
     admin: Runtime,
     restricted: Runtime,
     anonymous: Runtime,
 }
 
 impl Runtimes {
-    /// Starts 4 to 10 threads, depending on the number of cores. Idle blocking threads exit after
+    /// Starts 6 to 14 threads, depending on the number of cores. Idle blocking threads exit after
     /// `keep_alive`.
     pub fn start(keep_alive: Duration) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
+            transfer: start_pool("transfer", cores.clamp(2, 4), keep_alive)?,
             admin: start_pool("api-admin", cores.clamp(2, 4), keep_alive)?,
             restricted: start_pool("api-restricted", (cores / 2).clamp(1, 4), keep_alive)?,
             anonymous: start_pool("api-anonymous", (cores / 4).clamp(1, 2), keep_alive)?,
@@ -35,6 +37,7 @@ impl Runtimes {
     pub(crate) fn handles(&self, cluster: Handle) -> Handles {
         Handles {
             cluster,
+            transfer: self.transfer.handle().clone(),
             admin: self.admin.handle().clone(),
             restricted: self.restricted.handle().clone(),
             anonymous: self.anonymous.handle().clone(),
@@ -55,6 +58,7 @@ fn start_pool(name: &str, threads: usize, keep_alive: Duration) -> io::Result<Ru
 #[derive(Debug)]
 pub(crate) struct Handles {
     cluster: Handle,
+    transfer: Handle,
     admin: Handle,
     restricted: Handle,
     anonymous: Handle,
@@ -64,6 +68,7 @@ impl Handles {
     /// Maps every pool to one runtime.
     pub fn single(handle: Handle) -> Self {
         Self {
+            transfer: handle.clone(),
             admin: handle.clone(),
             restricted: handle.clone(),
             anonymous: handle.clone(),
@@ -74,6 +79,7 @@ impl Handles {
     pub fn get(&self, pool: Pool) -> &Handle {
         match pool {
             Pool::Cluster => &self.cluster,
+            Pool::Transfer => &self.transfer,
             Pool::Admin => &self.admin,
             Pool::Restricted => &self.restricted,
             Pool::Anonymous => &self.anonymous,

@@ -197,7 +197,7 @@ fn blocked_api_threads_do_not_block_nodes() {
     let mut releases = Vec::new();
     // Each tier is still served after the less trusted tiers have blocked every thread in their
     // pools.
-    for tier in [Tier::Anonymous, Tier::ReadOnly, Tier::Admin, Tier::Worker] {
+    for tier in [Tier::Anonymous, Tier::ReadOnly, Tier::Admin, Tier::Transfer, Tier::Worker] {
         let served = account(&budgets, tier, "probe").run(async {});
         let served = cluster.block_on(async { tokio::time::timeout(deadline, served).await });
         assert_eq!(served, Ok(Some(())), "{tier:?}");

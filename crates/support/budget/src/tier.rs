@@ -26,6 +26,8 @@ pub enum Tier {
     Worker,
     /// A current manager.
     Manager,
+    /// The images, volumes and container streams that a node sends or requests.
+    Transfer,
 }
 
 /// The thread pool that runs a caller's work.
@@ -33,6 +35,8 @@ pub enum Tier {
 pub enum Pool {
     /// The daemon's main runtime: heartbeats, Raft messages, the agent and the leader's loops.
     Cluster,
+    /// Transfers between nodes.
+    Transfer,
     /// Requests of admins.
     Admin,
     /// Requests of all other users.
@@ -127,7 +131,7 @@ pub(crate) const SHARED_REQUESTS: SharedLimit = SharedLimit { total: 512, guaran
 pub(crate) const SHARED_BYTES: SharedLimit = SharedLimit { total: 4 * MIB, guaranteed: 16 * KIB };
 
 impl Tier {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Handshake,
         Self::Anonymous,
         Self::AnonymousHttp,
@@ -137,6 +141,7 @@ impl Tier {
         Self::Admin,
         Self::Worker,
         Self::Manager,
+        Self::Transfer,
     ];
 
     /// Returns the limits of each caller of this tier.
@@ -153,7 +158,7 @@ impl Tier {
             Self::Operator => OPERATOR,
             // Admins are root on every node. This limit only stops a client that leaks streams.
             Self::Admin => Limits { requests: 16_384, ..UNLIMITED },
-            Self::Worker => WORKER,
+            Self::Worker | Self::Transfer => WORKER,
             Self::Manager => UNLIMITED,
         }
     }
@@ -167,6 +172,7 @@ impl Tier {
             }
             Self::Admin => Pool::Admin,
             Self::Worker | Self::Manager => Pool::Cluster,
+            Self::Transfer => Pool::Transfer,
         }
     }
 
@@ -182,18 +188,19 @@ impl Tier {
             Self::Admin => "admin",
             Self::Worker => "worker",
             Self::Manager => "manager",
+            Self::Transfer => "transfer",
         }
     }
 
     /// Whether requests are rejected when the CPU budget is used up. Nodes are only throttled: a
     /// rejected heartbeat would reschedule their tasks.
     pub(crate) fn rejects_when_over_cpu_budget(self) -> bool {
-        self.pool() != Pool::Cluster
+        !matches!(self.pool(), Pool::Cluster | Pool::Transfer)
     }
 
     /// Whether HTTP bodies may exceed `message_bytes`. Handlers stream such bodies (archives)
     /// instead of buffering them.
     pub(crate) fn allows_large_uploads(self) -> bool {
-        matches!(self, Self::Operator | Self::Admin | Self::Worker | Self::Manager)
+        matches!(self, Self::Operator | Self::Admin | Self::Worker | Self::Manager | Self::Transfer)
     }
 }

@@ -14,7 +14,7 @@ use tonic::transport::server::Connected;
 
 use crate::clients::ClientConnection;
 use crate::open_connections::OpenConnection;
-use crate::{CaError, Caller, Credentials, Transport, identify_caller};
+use crate::{CaError, Caller, Credentials, Traffic, Transport, identify_caller};
 
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +52,12 @@ impl Connection {
             .collect();
         let registration = credentials.open_connections().register(caller.clone(), chain);
         Ok(Self { stream, caller, registration })
+    }
+
+    /// Returns the kind of traffic that the client has announced.
+    pub fn traffic(&self) -> Traffic {
+        let (_, session) = self.stream.get_ref();
+        Traffic::from_protocol(session.alpn_protocol())
     }
 
     /// Returns the error for reads and writes if the connection has been aborted locally.

@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hyper_util::rt::TokioIo;
@@ -24,12 +23,7 @@ use crate::caller::MANAGER_OU;
 use crate::dial::{self, Attempt, Fallback};
 use crate::open_connections::OpenConnections;
 use crate::trust::{TimeCheck, Verifier, provider};
-use crate::{CaError, Caller, Identity};
-
-/// Idle time before a keepalive ping is sent.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for a keepalive response, short enough to detect a broken link within seconds.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::{CaError, Caller, Identity, Traffic};
 
 /// Shared, replaceable node identity used for TLS connections.
 #[derive(Clone)]
@@ -139,7 +133,7 @@ impl Credentials {
             .map_err(|e| CaError::malformed("TLS configuration", e))?
             .with_client_cert_verifier(verifier(&identity))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = Traffic::all_protocols();
 
         // Disable session resumption so that every connection presents its certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -153,8 +147,15 @@ impl Credentials {
         self.channel_with_server_name(addr, MANAGER_OU)
     }
 
-    /// Creates a channel that accepts only the certificate of node `node_id`. It uses the
-    /// registered [`Fallback`] if `addr` does not lead to that node.
+    /// Like [`Self::manager_channel`], but for [`Traffic::Transfer`].
+    pub fn manager_transfer_channel(&self, addr: &str) -> Result<Channel, CaError> {
+        let credentials = self.clone();
+        let make_tls_config = move || credentials.client_tls();
+        lazy_channel(&self.dial_addr(addr), MANAGER_OU, Traffic::Transfer, make_tls_config, || None)
+    }
+
+    /// Creates a channel for [`Traffic::Transfer`] that accepts only the certificate of node
+    /// `node_id`. It uses the registered [`Fallback`] if `addr` does not lead to that node.
     pub fn peer_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
         let credentials = self.clone();
         let fallback = self.fallback.clone();
@@ -164,11 +165,18 @@ impl Credentials {
             let current = fallback.lock().clone()?;
             current.attempt(&peer)
         };
-        lazy_channel(&self.dial_addr(addr), node_id, move || credentials.client_tls(), make_attempt)
+        let make_tls_config = move || credentials.client_tls();
+        lazy_channel(
+            &self.dial_addr(addr),
+            node_id,
+            Traffic::Transfer,
+            make_tls_config,
+            make_attempt,
+        )
     }
 
-    /// Like [`Self::peer_channel`], but never uses the fallback. Managers accept connections, so a
-    /// failure to reach one must be reported without delay.
+    /// Like [`Self::peer_channel`], but for [`Traffic::Control`] and without the fallback.
+    /// Managers accept connections, so a failure to reach one must be reported without delay.
     pub fn direct_channel(&self, addr: &str, node_id: &str) -> Result<Channel, CaError> {
         self.channel_with_server_name(addr, node_id)
     }
@@ -221,21 +229,23 @@ pub(crate) fn connect_lazily(
     name: &str,
     make_tls_config: impl Fn() -> Result<ClientConfig, CaError> + Clone + Send + Sync + 'static,
 ) -> Result<Channel, CaError> {
-    lazy_channel(addr, name, make_tls_config, || None)
+    lazy_channel(addr, name, Traffic::Control, make_tls_config, || None)
 }
 
 fn lazy_channel(
     addr: &str,
     name: &str,
+    traffic: Traffic,
     make_tls_config: impl Fn() -> Result<ClientConfig, CaError> + Send + Sync + 'static,
     make_fallback: impl Fn() -> Option<Attempt> + Send + Sync + 'static,
 ) -> Result<Channel, CaError> {
     let name =
         ServerName::try_from(name.to_owned()).map_err(|e| CaError::malformed("server name", e))?;
+    let keepalive = traffic.client_keepalive();
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
         .map_err(|e| CaError::malformed("address", format!("\"{addr}\": {e}")))?
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .http2_keep_alive_interval(keepalive.interval)
+        .keep_alive_timeout(keepalive.timeout)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
 
@@ -246,7 +256,9 @@ fn lazy_channel(
         let config = make_tls_config().map_err(io::Error::other);
         let fallback = make_fallback();
         async move {
-            let stream = dial::connect(&target, name, config?, fallback).await?;
+            let mut config = config?;
+            config.alpn_protocols = traffic.protocols();
+            let stream = dial::connect(&target, name, config, fallback).await?;
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });

@@ -17,6 +17,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::configure_socket;
+
 /// Timeout for a direct connection. Longer than a handshake on a slow link, and shorter than an
 /// election.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,10 +50,9 @@ type Stream = TlsStream<Box<dyn Transport>>;
 pub(crate) async fn connect(
     addr: &str,
     name: ServerName<'static>,
-    mut config: ClientConfig,
+    config: ClientConfig,
     fallback: Option<Attempt>,
 ) -> io::Result<Stream> {
-    config.alpn_protocols = vec![b"h2".to_vec()];
     let handshake = Handshake { connector: TlsConnector::from(Arc::new(config)), name };
 
     let mut tcp = pin!(connect_tcp(addr));
@@ -82,7 +83,7 @@ pub(crate) async fn connect(
 
 async fn connect_tcp(addr: &str) -> io::Result<Box<dyn Transport>> {
     let tcp = TcpStream::connect(addr).await?;
-    tcp.set_nodelay(true)?;
+    configure_socket(&tcp)?;
     Ok(Box::new(tcp))
 }
 

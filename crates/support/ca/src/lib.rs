@@ -24,6 +24,7 @@ mod root;
 #[cfg(test)]
 mod tests;
 mod token;
+mod traffic;
 mod trust;
 
 pub use backup_password::repository_password;
@@ -45,4 +46,5 @@ pub use recovery::{
 };
 pub use root::{BACKDATE, Root};
 pub use token::{JoinToken, TokenError};
+pub use traffic::{Keepalive, Traffic, configure_socket};
 pub use trust::MAX_SKEW;

@@ -270,6 +270,18 @@ async fn removing_root_closes_only_affected_connections() {
     assert_eq!(renewed.read_u8().await.unwrap(), b'?');
 }
 
+#[tokio::test]
+async fn server_learns_the_traffic_of_a_connection() {
+    let root = root();
+    for traffic in [crate::Traffic::Control, crate::Traffic::Transfer] {
+        let mut tls = worker(&root).client_tls().unwrap();
+        tls.alpn_protocols = traffic.protocols();
+
+        let (accepted, _client) = connect(&manager(&root), tls, "swarm-manager").await;
+        assert_eq!(accepted.unwrap().traffic(), traffic);
+    }
+}
+
 /// Returns an attempt that leads to `server`.
 fn attempt_to(server: Credentials) -> Attempt {
     Box::pin(async move {

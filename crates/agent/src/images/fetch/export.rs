@@ -81,7 +81,7 @@ impl Fetcher {
     pub(in crate::images) fn manager_channels(&self) -> Result<Vec<Channel>, Status> {
         let mut channels = Vec::new();
         for manager in self.session.borrow().message.iter().flat_map(|message| &message.managers) {
-            let channel = self.credentials.manager_channel(&manager.addr);
+            let channel = self.credentials.manager_transfer_channel(&manager.addr);
             channels.push(channel.map_err(|error| Status::internal(error.to_string()))?);
         }
         Ok(channels)

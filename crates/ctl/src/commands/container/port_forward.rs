@@ -1,6 +1,7 @@
 //! `swarmctl port-forward`: forwards local ports to a container on any node, whether or not the
 //! ports are published.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,9 +171,17 @@ impl Forwarder {
         let mut upstream = self.connect(port).await?;
         // Disable Nagle's algorithm so that small writes are not delayed.
         let _ = stream.set_nodelay(true);
-        // An early disconnect by either peer is not a forwarding error.
-        let _ = copy_bidirectional(&mut stream, &mut upstream).await;
-        Ok(())
+        let Err(error) = copy_bidirectional(&mut stream, &mut upstream).await else {
+            return Ok(());
+        };
+
+        // Reset the connection, or the client would take a truncated response for a complete one.
+        let _ = stream.set_zero_linger();
+        match error.kind() {
+            // An early disconnect by either peer is not a forwarding error.
+            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::NotConnected => Ok(()),
+            _ => Err(error).with_context(|| format!("lost a connection to port {port}")),
+        }
     }
 
     /// Connects to the container port, switching to the new container if the task has been

@@ -108,7 +108,8 @@ async fn only_unanswered_flows_leave_an_unreachable_backend() {
     // The first backend responds on port 53, and ignores the requests to port 54.
     let first = cluster.create_container(1, 1, 11, vec![]).await;
     serve_udp(&first, 53, "11").await;
-    let _silent = first.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 54))).await.unwrap().unwrap();
+    let _silent =
+        first.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 54))).await.unwrap().unwrap();
     let second = cluster.create_container(1, 1, 12, vec![]).await;
     serve_udp(&second, 53, "12").await;
     serve_udp(&second, 54, "12").await;

@@ -122,7 +122,7 @@ impl TestCluster {
                 })
                 .collect(),
             static_ipv6: Default::default(),
-unreachable: Default::default(),
+            unreachable: Default::default(),
             endpoints: endpoints
                 .iter()
                 .filter(|(host, _)| *host != host_index)
