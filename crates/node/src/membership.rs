@@ -7,6 +7,7 @@
 mod announce;
 mod certificate;
 mod cleanup;
+mod clock;
 mod enrollment;
 mod join;
 mod join_alias;

@@ -1,23 +1,31 @@
 //! Injectable wall clock, so that tests can control the time. Durations and sleeps use Tokio's
 //! clock instead.
 //!
-//! A wall clock can *step*: jump in either direction, because it was wrong or now is. Code that has
-//! derived timers from it restarts after [`Clock::wait_for_step`], and code that deletes old data
-//! uses [`Clock::retention_time`].
+//! A wall clock can *step*: jump in either direction, because it was wrong or now is. It can also
+//! be wrong from the start. Where a wrong duration does harm, only the time that a monotonic clock
+//! has confirmed counts:
+//!
+//! - Code that deletes old data uses [`Clock::retention_time`].
+//! - Code that waits for a lease counts from the start of a [`SteadyPeriod`] at the earliest.
+//! - Code that has derived other timers from the clock restarts after [`Clock::wait_for_step`].
+
+mod step_filter;
 
 use std::fmt::{Debug, Formatter};
+use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use swarm_api::time::UnixTime;
 
+use self::step_filter::StepFilter;
+pub use self::step_filter::{CHECKPOINT_INTERVAL, Checkpoint};
+
 /// Largest jump that is not a step.
 const STEP_TOLERANCE: Duration = Duration::from_secs(2);
 /// Interval between comparisons with the monotonic clock.
 const STEP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a forward step that was not undone is accepted as a correction.
-const STEP_PROBATION: Duration = Duration::from_secs(24 * 3600);
 
 /// The steps of the system clock since this process first used it.
 static SYSTEM_STEPS: LazyLock<Mutex<StepFilter>> =
@@ -55,13 +63,23 @@ impl Clock {
     /// Returns the time that decides whether data is old enough to be deleted. It ignores a forward
     /// step for a day, so that a clock that is briefly a year ahead deletes nothing.
     pub fn retention_time(&self) -> UnixTime {
-        self.now() - self.unconfirmed_step()
+        self.checkpoint().accepted
     }
 
-    /// Returns by how much [`Self::now`] is ahead of [`Self::retention_time`].
-    pub fn unconfirmed_step(&self) -> Duration {
-        let Some(steps) = self.steps else { return Duration::ZERO };
-        steps.lock().unconfirmed_step(self.now(), Instant::now())
+    /// Returns the state that the next process passes to [`Self::resume`].
+    pub fn checkpoint(&self) -> Checkpoint {
+        match self.steps {
+            Some(steps) => steps.lock().update(self.now(), Instant::now()),
+            None => Checkpoint { accepted: self.now(), ahead_for: None },
+        }
+    }
+
+    /// Makes [`Self::retention_time`] treat the time since `checkpoint` as a forward step, unless
+    /// it is as short as a reboot.
+    pub fn resume(&self, checkpoint: Checkpoint) {
+        if let Some(steps) = self.steps {
+            *steps.lock() = StepFilter::resume(checkpoint, self.now(), Instant::now());
+        }
     }
 
     /// Waits until the clock steps in either direction.
@@ -70,10 +88,7 @@ impl Clock {
         loop {
             tokio::time::sleep(STEP_CHECK_INTERVAL).await;
             let current = self.read();
-
-            let earliest = previous.time + (current.before - previous.after) - STEP_TOLERANCE;
-            let latest = previous.time + (current.after - previous.before) + STEP_TOLERANCE;
-            if current.time < earliest || current.time > latest {
+            if current.has_stepped_since(&previous) {
                 return;
             }
             previous = current;
@@ -100,30 +115,39 @@ struct Reading {
     after: tokio::time::Instant,
 }
 
-/// Follows a wall clock, but accepts its forward steps only after [`STEP_PROBATION`].
-struct StepFilter {
-    /// The last accepted time, and when it was read.
-    accepted: UnixTime,
-    accepted_at: Instant,
-    /// When the clock was first found to be ahead.
-    ahead_since: Option<Instant>,
+impl Reading {
+    fn has_stepped_since(&self, previous: &Self) -> bool {
+        let earliest = previous.time + (self.before - previous.after) - STEP_TOLERANCE;
+        let latest = previous.time + (self.after - previous.before) + STEP_TOLERANCE;
+        self.time < earliest || self.time > latest
+    }
 }
 
-impl StepFilter {
-    fn new(accepted: UnixTime, accepted_at: Instant) -> Self {
-        Self { accepted, accepted_at, ahead_since: None }
+/// The period for which its owner has seen a clock run without a step. An earlier timestamp may be
+/// from another clock, such as that of a previous leader, so its age is unknown.
+pub struct SteadyPeriod {
+    clock: Clock,
+    /// The start of the period, and the latest reading.
+    state: Mutex<(UnixTime, Reading)>,
+}
+
+impl SteadyPeriod {
+    /// Starts a period now.
+    pub fn new(clock: Clock) -> Self {
+        let reading = clock.read();
+        Self { clock, state: Mutex::new((reading.time, reading)) }
     }
 
-    /// Returns by how much `time`, read at `now`, is ahead of the accepted time.
-    fn unconfirmed_step(&mut self, time: UnixTime, now: Instant) -> Duration {
-        let expected = self.accepted + (now - self.accepted_at);
-        let step = time.saturating_duration_since(expected);
-        if step > STEP_TOLERANCE && now - *self.ahead_since.get_or_insert(now) < STEP_PROBATION {
-            return step;
+    /// Returns the period up to the present. It starts again if the clock has stepped.
+    pub fn current(&self) -> Range<UnixTime> {
+        let (start, previous) = &mut *self.state.lock();
+        let reading = self.clock.read();
+        if reading.has_stepped_since(previous) {
+            *start = reading.time;
         }
 
-        *self = Self::new(time, now);
-        Duration::ZERO
+        *previous = reading;
+        *start..previous.time
     }
 }
 
@@ -138,22 +162,6 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
     const START: UnixTime = UnixTime::from_nanos(1_700_000_000_000_000_000);
 
-    #[test]
-    fn forward_step_counts_only_after_a_day() {
-        let start = Instant::now();
-        let mut filter = StepFilter::new(START, start);
-        let mut step_at = |hours: u32, offset_hours: u32| {
-            filter.unconfirmed_step(START + HOUR * (hours + offset_hours), start + HOUR * hours)
-        };
-
-        assert_eq!(step_at(1, 0), Duration::ZERO);
-        assert_eq!(step_at(2, 9000), HOUR * 9000);
-        assert_eq!(step_at(3, 0), Duration::ZERO, "the step was undone");
-        assert_eq!(step_at(4, 50), HOUR * 50);
-        assert_eq!(step_at(27, 50), HOUR * 50);
-        assert_eq!(step_at(28, 50), Duration::ZERO);
-    }
-
     #[tokio::test(start_paused = true)]
     async fn detects_steps_in_both_directions() {
         for step_secs in [-60, 60] {
@@ -167,10 +175,14 @@ mod tests {
                 }
             });
 
+            let steady = SteadyPeriod::new(clock.clone());
             let mut step = std::pin::pin!(clock.wait_for_step());
             assert!(timeout(HOUR, &mut step).await.is_err());
+            assert_eq!(steady.current(), START..clock.now());
+
             offset.store(step_secs * 1_000_000_000, Ordering::Relaxed);
             timeout(STEP_CHECK_INTERVAL * 2, step).await.unwrap();
+            assert_eq!(steady.current(), clock.now()..clock.now());
         }
     }
 }

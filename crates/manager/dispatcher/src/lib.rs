@@ -53,7 +53,7 @@ use swarm_access::managers::Managers;
 use swarm_api::id::Id;
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{Node, RejectedStatus, Task, TaskStatusUpdate};
-use swarm_controller::clock::Clock;
+use swarm_controller::clock::{Clock, SteadyPeriod};
 use swarm_raft_store::{Store, StoreError, Subscription};
 use swarm_rpc::{
     AssignmentsMessage, AssignmentsRequest, AwaitDrainedRequest, AwaitDrainedResponse,
@@ -123,6 +123,7 @@ struct Shared {
     usage: UsageRecords,
     traffic: TrafficRecords,
     clock: Clock,
+    steady: SteadyPeriod,
     /// Canceled when this manager's leadership term is over.
     leadership_lost: CancellationToken,
     sessions: Sessions,
@@ -170,6 +171,7 @@ impl Dispatcher {
             managers,
             usage: UsageRecords::default(),
             traffic: TrafficRecords::default(),
+            steady: SteadyPeriod::new(clock.clone()),
             clock,
             leadership_lost,
             sessions: Sessions::default(),

@@ -184,7 +184,7 @@ pub(crate) async fn admit(
         }
 
         let is_another_machine = !is_same_boot && !is_same_address;
-        if is_another_machine && (rival.is_some() || !is_vacated(&view, node, shared.clock.now())) {
+        if is_another_machine && (rival.is_some() || !is_vacated(shared, &view, node)) {
             return Err(Status::unavailable(format!(
                 "node {} was at {} until recently: waiting to rule out that it still runs there",
                 node.trusted_name(),
@@ -197,7 +197,7 @@ pub(crate) async fn admit(
 
 /// Returns whether the node's previous machine has had the time to reconnect, and can no longer run
 /// a singleton.
-fn is_vacated(view: &View, node: &Node, now: UnixTime) -> bool {
+fn is_vacated(shared: &Shared, view: &View, node: &Node) -> bool {
     if !node.is_down() {
         return false;
     }
@@ -206,7 +206,9 @@ fn is_vacated(view: &View, node: &Node, now: UnixTime) -> bool {
     }
 
     let since = node.status.as_ref().and_then(|status| status.since.as_ref());
-    since.is_none_or(|since| UnixTime::from(since) + LEASE_DURATION + EXPIRY_MARGIN <= now)
+    let steady = shared.steady.current();
+    let since = since.map_or(UnixTime::EPOCH, UnixTime::from).max(steady.start);
+    since + LEASE_DURATION + EXPIRY_MARGIN <= steady.end
 }
 
 /// Takes the managed volumes of a reverted node out of use, and stops their tasks. This is part of

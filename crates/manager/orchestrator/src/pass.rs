@@ -22,6 +22,7 @@ use swarm_api::time::UnixTime;
 use swarm_api::{Network, Node, Service, Task, TaskSpec, TaskState};
 use swarm_raft_store::View;
 
+use crate::orchestrate::clock_skew::timeout_start;
 use cache::PassCache;
 use volumes::VolumeChanges;
 
@@ -290,7 +291,7 @@ impl<'a> Pass<'a> {
         }
 
         let stored = task.meta().and_then(|m| m.updated_at.as_ref().or(m.created_at.as_ref()));
-        stored.map_or(self.now, UnixTime::from).min(self.now)
+        timeout_start(self, stored.map_or(self.now, UnixTime::from)).min(self.now)
     }
 
     /// Returns the task's creation time, or the current time if it was created in this pass.

@@ -16,7 +16,7 @@ use futures::FutureExt;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, Volume};
-use swarm_controller::clock::Clock;
+use swarm_controller::clock::{Clock, SteadyPeriod};
 use swarm_controller::{Statuses, Supervisor, panic_message};
 use swarm_raft_store::{
     Action, Change, Commit, Lagged, Store, StoreError, Subscription, Transaction,
@@ -24,7 +24,7 @@ use swarm_raft_store::{
 use tokio_util::sync::CancellationToken;
 
 use self::quarantine::Quarantine;
-use super::orchestrate::clock_skew::ClockStep;
+use super::orchestrate::clock_skew::ObservedTime;
 use super::orchestrate::settled::is_normal_progress;
 use super::pass::backlog::Backlog;
 use super::{PassCache, Plan, Scope, compute_scoped_plan};
@@ -93,7 +93,8 @@ pub(super) async fn run_with_planner(
 ) -> Result<(), ReconcileError> {
     let supervisor = Supervisor::new("reconciler", &statuses, clock.clone());
     let start = || {
-        let runner = Runner { planner, ..Runner::new(store.clone(), clock.clone()) };
+        let steady = Some(SteadyPeriod::new(clock.clone()));
+        let runner = Runner { planner, steady, ..Runner::new(store.clone(), clock.clone()) };
         runner.run(store.subscribe(), &supervisor)
     };
 
@@ -120,8 +121,8 @@ pub(super) struct Runner {
     backlog: Backlog,
     cache: PassCache,
     quarantine: Quarantine,
-    /// The leader restarts the runner after each step of the clock, so this is later than all.
-    started_at: UnixTime,
+    /// `None` in a simulation, whose clock jumps to let time pass.
+    steady: Option<SteadyPeriod>,
     wakeup_times: BTreeMap<IdBuf<Service>, UnixTime>,
     volume_wakeup_times: BTreeMap<IdBuf<Volume>, UnixTime>,
     waiting_services: BTreeSet<IdBuf<Service>>,
@@ -133,7 +134,7 @@ impl Runner {
     pub(super) fn new(store: Store, clock: Clock) -> Runner {
         Runner {
             store,
-            started_at: clock.now(),
+            steady: None,
             clock,
             planner: plan_with_random_ids,
             scope: Scope::full(),
@@ -284,10 +285,6 @@ impl Runner {
         self.quarantine.exclude_from(&mut scope, &view);
 
         let now = self.clock.now();
-        let size = self.clock.unconfirmed_step();
-        self.cache.clock_step =
-            (!size.is_zero()).then_some(ClockStep { size, noticed_at: self.started_at });
-
         let store = self.store.clone();
         let result = store.transact(now, |tx| self.write_plan(tx, now, &scope)).await;
 
@@ -322,6 +319,7 @@ impl Runner {
         now: UnixTime,
         scope: &Scope,
     ) -> Result<WrittenPlan, PassError> {
+        let now = self.observe_time(now);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             self.cache.update(tx.view());
             let mut plan = (self.planner)(&self.cache, now, scope);
@@ -334,6 +332,19 @@ impl Runner {
             self.discard_cache();
             Err(PassError::Panicked(panic_message(&*panic).to_owned()))
         })
+    }
+
+    /// Records what is known about the clock, and returns the time of a pass that was queued at
+    /// `queued_at`. The clock may have stepped back since.
+    fn observe_time(&mut self, queued_at: UnixTime) -> UnixTime {
+        let Some(steady) = self.steady.as_ref().map(SteadyPeriod::current) else {
+            return queued_at;
+        };
+
+        let now = queued_at.min(steady.end);
+        let retention_time = self.clock.retention_time();
+        self.cache.observed_time = Some(ObservedTime { steady, retention_time });
+        now
     }
 
     /// Makes the next update rebuild the cache. A pass modifies the cache in place, and has not

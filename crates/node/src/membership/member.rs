@@ -39,6 +39,7 @@ use crate::host::{Host, NO_CLUSTER, STOPPING};
 use crate::membership::announce::AnnounceService;
 use crate::membership::certificate::CertificateRenewer;
 use crate::membership::cleanup::clean_up;
+use crate::membership::clock;
 use crate::membership::join_alias;
 use crate::membership::key_store::NodeKeyStore;
 use crate::membership::managers::KnownManagers;
@@ -150,6 +151,8 @@ impl Member {
         settings: Settings,
         listener: TcpListener,
     ) -> Result<Self> {
+        clock::resume(&host.state_dir, identity.issued_at());
+
         let credentials = Credentials::new(identity);
         if let Some(local) = own_addr(&settings) {
             credentials.set_alias(&settings.advertise_addr, Some(&local.to_string()));
@@ -256,8 +259,8 @@ impl Member {
         self.tracker.spawn(cancel.clone().run_until_cancelled_owned(reverse.run(accepted)));
     }
 
-    /// Publishes the manager addresses and spawns the tasks that apply session updates and renew
-    /// the certificate.
+    /// Publishes the manager addresses and spawns the tasks that apply session updates, renew
+    /// the certificate and store the time.
     async fn spawn_background_tasks(&self) {
         self.inner.managers.publish_addresses().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
@@ -284,6 +287,9 @@ impl Member {
             let renewing = inner.certificate_renewer.run(inner.managers.watch_addresses());
             inner.cancel.run_until_cancelled(renewing).await;
         });
+
+        let state_dir = self.inner.host.state_dir.clone();
+        self.tracker.spawn(clock::store_checkpoints(state_dir, self.inner.cancel.clone()));
     }
 
     pub fn identity(&self) -> Arc<Identity> {

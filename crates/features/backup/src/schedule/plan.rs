@@ -116,7 +116,7 @@ impl Planner<'_> {
         declared: &DeclaredPolicy<'_>,
         users: &[&Service],
     ) {
-        let retry_at = retry_time(volume, kind);
+        let retry_at = retry_time(volume, kind, self.now);
         let due_at =
             Timer::of(volume.backup.get_or_insert_default(), kind).due.as_ref().map(UnixTime::from);
         let Some(start_at) = due_at.into_iter().chain(retry_at).min() else { return };
@@ -236,12 +236,15 @@ fn next_occurrence(schedule: &Schedule, now: UnixTime) -> Option<Timestamp> {
 }
 
 /// Returns the time of the next retry if the last operation of this kind was automatic and failed.
-fn retry_time(volume: &Volume, kind: Kind) -> Option<UnixTime> {
+fn retry_time(volume: &Volume, kind: Kind, now: UnixTime) -> Option<UnixTime> {
     let ended = volume.history.iter().rev().filter(|operation| operation.kind() == kind);
     let mut failures = ended.take_while(|operation| operation.phase() == VolumePhase::Failed);
     let last = failures.next().filter(|operation| operation.automatic)?;
     let earlier_failures = failures.count();
 
     let delay = RETRY_DELAYS.get(earlier_failures)?;
-    Some(UnixTime::from(last.phase_changed_at.as_ref()?) + *delay)
+    let ended_at = UnixTime::from(last.phase_changed_at.as_ref()?);
+
+    // After a backward step of the clock, the time since the failure is unknown.
+    Some(if ended_at > now + *delay { now } else { ended_at + *delay })
 }

@@ -95,6 +95,15 @@ fn failed_backup_is_retried_a_limited_number_of_times() {
 }
 
 #[test]
+fn backward_clock_step_does_not_delay_a_retry() {
+    let world = world(&["data"]);
+    check_at(&world, START + NANOSECOND);
+    assert_eq!(check_at(&world, START + HOUR), ["backup"]);
+    end(&world, VolumePhase::Failed, START + HOUR);
+    assert_eq!(check_at(&world, START + HOUR / 2), ["backup"]);
+}
+
+#[test]
 fn verification_starts_after_the_first_backup_and_ends_with_the_policy() {
     let world = world(&["data"]);
     check_at(&world, START + NANOSECOND);

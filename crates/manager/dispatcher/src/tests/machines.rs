@@ -130,6 +130,24 @@ async fn accepts_restart_reboot_and_new_path() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn moved_node_waits_for_its_lease_if_the_next_leader_is_ahead() {
+    let mut world = World::new(&["a"]);
+    world.create_service("db", 1, |spec| task_template(spec).singleton = true);
+    world.converge();
+    register(&start_dispatcher(&world.store), ORIGINAL).await.unwrap();
+
+    // The previous leader marks the node down, by a clock that is behind that of the next one.
+    world.now = world.now - std::time::Duration::from_secs(600);
+    world.set_node_state("a", NodeState::NodeDown);
+    let leader = start_dispatcher(&world.store);
+
+    sleep_secs(16.0).await;
+    assert_eq!(register(&leader, COPY).await.err().unwrap().code(), Code::Unavailable);
+    sleep_secs(2.0).await;
+    register(&leader, COPY).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn moved_node_waits_for_its_lease() {
     let mut world = World::new(&["a"]);
     world.create_service("db", 1, |spec| task_template(spec).singleton = true);

@@ -1,7 +1,11 @@
-//! Corrects timestamps that were written while the leader's clock was ahead, by a previous leader or
-//! before a backward step. Delays are measured from these timestamps and would otherwise be
-//! extended by the skew. Timestamps in the future are shifted back once.
+//! Protects deadlines from wrong clocks.
+//!
+//! Timestamps that were written while the leader's clock was ahead, by a previous leader or before
+//! a backward step, would extend delays. They are shifted back once, or are read through
+//! [`timeout_start`]. A clock that is ahead now would shorten leases and retention periods, which
+//! therefore count only the [`ObservedTime`].
 
+use std::ops::Range;
 use std::time::Duration;
 
 use prost_types::Timestamp;
@@ -15,18 +19,40 @@ use crate::slot::status_time;
 
 /// Allowed skew. A queued pass may read changes committed after its timestamp was taken.
 const MAX_SKEW: Duration = Duration::from_secs(1);
+/// Longest wait for a retention deadline while the clock is ahead, which can end at any time.
+const RETENTION_RECHECK: Duration = Duration::from_secs(3600);
 
-/// A forward step of the leader's clock that may be an error.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClockStep {
-    pub(crate) size: Duration,
-    /// A time after the step, by the stepped clock.
-    pub(crate) noticed_at: UnixTime,
+/// The facts that the leader's monotonic clock confirms about its wall clock.
+#[derive(Clone, Debug)]
+pub(crate) struct ObservedTime {
+    /// From the start of the reconciler or the last step, until after the pass's view was taken.
+    pub(crate) steady: Range<UnixTime>,
+    /// The result of `Clock::retention_time`.
+    pub(crate) retention_time: UnixTime,
 }
 
-/// Returns the time at which data that is retained until `deadline` may be deleted.
+/// Returns the time at which data that is retained until `deadline` may be deleted, or else a time
+/// in the future at which to ask again.
 pub(crate) fn retention_deadline(pass: &Pass<'_>, deadline: UnixTime) -> UnixTime {
-    pass.cache.clock_step.map_or(deadline, |step| deadline + step.size)
+    let Some(observed) = &pass.cache.observed_time else { return deadline };
+    let step = pass.now.saturating_duration_since(observed.retention_time);
+    if step.is_zero() { deadline } else { (deadline + step).min(pass.now + RETENTION_RECHECK) }
+}
+
+/// Returns the time from which to wait for a lease that was last renewed at `stored`. The node
+/// measures the lease with a monotonic clock, and `stored` may be from a clock that was behind this
+/// one. A new leader therefore waits for a whole lease.
+pub(crate) fn lease_start(pass: &Pass<'_>, stored: UnixTime) -> UnixTime {
+    pass.cache.observed_time.as_ref().map_or(stored, |observed| stored.max(observed.steady.start))
+}
+
+/// Returns the time from which a timeout counts that started at `stored`. If that is in the future,
+/// it is from an earlier clock, and the timeout counts from when the current one took over.
+pub(crate) fn timeout_start(pass: &Pass<'_>, stored: UnixTime) -> UnixTime {
+    match &pass.cache.observed_time {
+        Some(observed) if stored > observed.steady.end + MAX_SKEW => observed.steady.start,
+        _ => stored,
+    }
 }
 
 /// Moves a future timestamp to `now`. Returns whether it was in the future.

@@ -11,7 +11,7 @@ use swarm_scheduler::ClusterView;
 
 use super::addresses::AddressIndex;
 use super::volumes::VolumeIndex;
-use crate::orchestrate::clock_skew::ClockStep;
+use crate::orchestrate::clock_skew::ObservedTime;
 
 /// State of a node from the perspective of one of its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,8 @@ pub(crate) struct PassCache {
     addresses: AddressIndex,
     volumes: VolumeIndex,
     node_conditions: FxHashMap<IdBuf<Node>, NodeCondition>,
-    /// Set by the runner before each pass.
-    pub(crate) clock_step: Option<ClockStep>,
+    /// Set by the runner before each pass. `None` if the time is simulated, and so is never wrong.
+    pub(crate) observed_time: Option<ObservedTime>,
 }
 
 impl PassCache {

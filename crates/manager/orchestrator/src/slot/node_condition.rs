@@ -8,6 +8,7 @@ use swarm_api::{Task, TaskState, defaults};
 
 use super::status_time;
 use crate::lease;
+use crate::orchestrate::clock_skew::lease_start;
 use crate::pass::Pass;
 pub(crate) use crate::pass::cache::NodeCondition;
 
@@ -58,10 +59,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
         Some(_) => return None,
     };
 
-    // The node measures its lease with a monotonic clock, so a forward step does not shorten it.
-    let step = pass.cache.clock_step;
-    let last_contact = step.map_or(last_contact, |step| last_contact.max(step.noticed_at));
-    Some(last_contact + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
+    Some(lease_start(pass, last_contact) + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
 }
 
 /// Returns the time at which a replacement can start even though the stopping task `old` has not

@@ -87,6 +87,52 @@ async fn restart_timer_fires_without_commits() {
     assert!((5000..5100).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
 }
 
+/// Runs the reconciler with a clock that is `offset_secs` ahead of the world's. Returns the seconds
+/// until it lets another task than `old` run.
+async fn seconds_until_replaced(world: &World, old: &Task, offset_secs: i64) -> u64 {
+    let start = tokio::time::Instant::now();
+    let base = UnixTime::from_nanos(world.now.as_nanos() + offset_secs * 1_000_000_000);
+    let clock = Clock::new(move || (base + start.elapsed()).into());
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    tokio::spawn(run_with_clock(world.store.clone(), clock, Statuses::default(), cancel));
+
+    let is_replacement = |t: &Task| t.id != old.id && t.desired_state() == TaskState::Running;
+    wait_until(&world.store, |store| store.view().all::<Task>().any(is_replacement)).await;
+    start.elapsed().as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_leader_waits_for_a_whole_lease_whatever_its_clock_shows() {
+    for offset_secs in [3600, 10, -600] {
+        let mut world = World::new(&["a", "b"]);
+        world.create_service("db", 1, |spec| task_template(spec).singleton = true);
+        world.converge();
+        let old = world.active_tasks("db").remove(0);
+        world.set_node_state(&old.node_id, NodeState::NodeDown);
+
+        assert_eq!(seconds_until_replaced(&world, &old, offset_secs).await, 17, "{offset_secs}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backward_step_does_not_extend_the_wait_for_an_unkillable_task() {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |_| {});
+    world.converge();
+    let old = world.active_tasks("web").remove(0);
+
+    // The old task was started before the time to which the clock returns, and never stops.
+    world.now += 7200 * SECOND;
+    world.set_image("web", "app:2");
+    world.run_passes();
+    let next = world.active_tasks("web").pop().unwrap();
+    world.report_state(&next.id, TaskState::Ready);
+    world.run_passes();
+
+    assert_eq!(seconds_until_replaced(&world, &old, -3600).await, 70);
+}
+
 #[tokio::test(start_paused = true)]
 async fn idle_loop_neither_writes_nor_spins() {
     let world = World::new(&["a"]);

@@ -23,6 +23,7 @@ use swarm_api::{
 };
 
 use super::{automatic_move, copies, hostname, owner_hostname, replace, set_owner};
+use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 use crate::slot::bound_copy::{is_live, mounted_names, uses_current_copy, uses_staged_copy};
@@ -274,13 +275,13 @@ impl Operation {
         let reported_at = reports.map(UnixTime::from).max().unwrap_or(pass.now);
         let kind = self.state.kind();
         let timeout = if kind == Kind::Backup { BACKUP_STALL_TIMEOUT } else { STALL_TIMEOUT };
-        let mut deadline = reported_at + timeout;
+        let mut deadline = timeout_start(pass, reported_at) + timeout;
 
         // A destination that keeps reporting without finishing must not keep the tasks stopped.
         if kind == Kind::Move
             && let Some(since) = &self.state.phase_changed_at
         {
-            deadline = deadline.min(UnixTime::from(since) + MAX_MOVE_DOWNTIME);
+            deadline = deadline.min(timeout_start(pass, since.into()) + MAX_MOVE_DOWNTIME);
         }
 
         // The node cannot continue while the tasks are still using their stop grace period.
@@ -393,7 +394,8 @@ impl Operation {
         }
 
         let started_at = self.state.started_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
-        let deadline = pass.created_at(successor).max(started_at) + ASSIGN_TIMEOUT;
+        let waiting_since = timeout_start(pass, pass.created_at(successor).max(started_at));
+        let deadline = waiting_since + ASSIGN_TIMEOUT;
         if deadline > pass.now {
             wakeup.request_at(deadline);
             return Ok(false);
