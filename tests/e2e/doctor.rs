@@ -28,19 +28,20 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     cluster.shell("m1", "swarmctl network create net").ok();
     cluster.create_web("web", "--network net --publish 8097:80 --replicas 2");
     cluster.wait_running("m1", "web", 2);
-    eventually("the cluster is healthy", || match run_doctor(&cluster, "m1") {
-        (Some(0), report) if report["Healthy"] == true => Ok(()),
+    let report = eventually("the cluster is healthy", || match run_doctor(&cluster, "m1") {
+        (Some(0), report) if report["Healthy"] == true => Ok(report),
         other => Err(format!("{other:#?}")),
     });
-    let (_, report) = run_doctor(&cluster, "m1");
     assert_eq!(report["Nodes"].as_array().map(Vec::len), Some(2));
     for node in report["Nodes"].as_array().unwrap() {
         assert!(node["Checks"]["addresses"].as_u64() >= Some(3), "{node}");
         assert_eq!(node["Checks"]["published ports"], 2, "{node}");
     }
     // A worker reports that it cannot run every check.
-    let worker = cluster.ctl("w1", &["doctor"]);
-    assert_eq!(worker.code, Some(0), "{worker:?}");
+    let worker = eventually("the worker finds no problem", || {
+        let outcome = cluster.ctl("w1", &["doctor"]);
+        if outcome.code == Some(0) { Ok(outcome) } else { Err(format!("{outcome:?}")) }
+    });
     assert!(worker.stdout.contains("not checked: service replica counts"), "{worker:?}");
     // No process listens on the target port.
     cluster.create_idle("deaf", "--publish 8098:80 --network net");

@@ -81,7 +81,13 @@ fn stopping_task_of_removed_service_keeps_connectivity() {
         }
     });
     // The node's self-checks must not report the stopping task as a problem.
-    cluster.shell("m1", "swarmctl doctor").ok();
+    eventually("doctor finishes its checks", || {
+        let outcome = cluster.ctl("m1", &["doctor", "--format", "json"]);
+        if outcome.stdout.contains("check-failed") {
+            return Err(outcome.stdout);
+        }
+        Ok(outcome.ok())
+    });
     kill_task(&stopping_task);
     eventually("the old container is removed", || {
         match cluster.service_containers("leaver").len() {

@@ -28,10 +28,10 @@ use swarm_api::{DiskPressure, Node, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::list::withhold_admin_details;
 use swarm_problem::node::outgoing;
-use swarm_problem::{CHECK_FAILED, Checks, Depth, Report};
+use swarm_problem::{Checks, Depth, PROBE_TIMEOUT, Report};
 use swarm_rpc::NodeDiagnosis;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::peers::PEER_KINDS;
 use crate::assignment::Assignments;
@@ -81,18 +81,19 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// Runs the checks and probes of this node.
+    /// Runs the checks and probes of this node, for at most [`PROBE_TIMEOUT`].
     pub async fn diagnose(&self) -> NodeDiagnosis {
+        let deadline = Instant::now() + PROBE_TIMEOUT;
         let mut report = self.run(Depth::ChecksAndProbes).await;
 
         // Many problems are transient while tasks start and stop, so only those of a second run are
-        // reported. There is no second run if a check could not be completed: it may have timed
-        // out, and a second timeout would take longer than the caller waits.
-        let has_failed_check =
-            report.problems.iter().any(|problem| problem.code == CHECK_FAILED.code);
-        if !report.problems.is_empty() && !has_failed_check {
-            sleep(RECHECK_DELAY).await;
-            report = self.run(Depth::ChecksAndProbes).await;
+        // reported. Without the time to finish it, those of the first run stand.
+        if !report.problems.is_empty() {
+            let recheck = async {
+                sleep(RECHECK_DELAY).await;
+                self.run(Depth::ChecksAndProbes).await
+            };
+            report = timeout_at(deadline, recheck).await.unwrap_or(report);
         }
 
         // Clients with the `viewer` role and other nodes can read a diagnosis.
@@ -114,8 +115,9 @@ impl Doctor {
     }
 
     async fn run(&self, depth: Depth) -> Report {
-        let mut report = self.checks.run(self, SystemTime::now().into(), depth).await;
-        report.merge((self.host_checks)(depth).await);
+        let of_agent = self.checks.run(self, SystemTime::now().into(), depth);
+        let (mut report, of_host) = tokio::join!(of_agent, (self.host_checks)(depth));
+        report.merge(of_host);
         report
     }
 

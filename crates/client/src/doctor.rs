@@ -8,14 +8,16 @@ use swarm_api::Task;
 use swarm_api::time::timestamp;
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
-use swarm_problem::{CHECK_FAILED, Object, Problem, Report};
+use swarm_problem::{CHECK_FAILED, DIAGNOSIS_TIMEOUT, Object, Problem, Report};
 use swarm_rpc::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::{Client, call};
 
-/// Longer than the leader waits for its probes.
-const LIST_TIMEOUT: Duration = Duration::from_secs(35);
+/// Time for which the call to the leader is retried. It covers an election, and ends before the
+/// diagnosis does, so that the reason is known.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The code of a task that does not listen, and those of the probes that fail because of it.
 const PORT_CLOSED: &str = "port-closed";
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
@@ -38,17 +40,23 @@ pub enum TaskErrors {
 }
 
 impl Client {
-    /// Runs all checks. `info` describes the connected node, which calls the other nodes.
+    /// Runs all checks, for at most [`DIAGNOSIS_TIMEOUT`]. One that has not finished by then is a
+    /// problem. `info` describes the connected node, which calls the other nodes.
     pub async fn diagnose(
         &self,
         info: &InfoResponse,
         task_errors: TaskErrors,
     ) -> Result<Diagnosis, Status> {
-        let mut report = self.node().diagnose(DiagnoseRequest {}).await?.into_inner();
-        if info.control_available {
-            merge(&mut report, self.problems_of_leader().await);
-        } else {
-            report.skipped_checks.push(NO_LEADER.into());
+        let mut node = self.node();
+        let of_leader = async {
+            if info.control_available { Some(self.problems_of_leader().await) } else { None }
+        };
+        let (response, listed) = tokio::join!(node.diagnose(DiagnoseRequest {}), of_leader);
+
+        let mut report = response?.into_inner();
+        match listed {
+            Some(listed) => merge(&mut report, listed),
+            None => report.skipped_checks.push(NO_LEADER.into()),
         }
 
         let mut notes = Vec::new();
@@ -66,12 +74,14 @@ impl Client {
 
     /// Returns the leader's list, or a problem that says why it is unknown.
     async fn problems_of_leader(&self) -> Vec<Problem> {
-        let client = self.clone().with_attempt_timeout(LIST_TIMEOUT);
-        let result = call!(
-            client,
-            list_problems,
-            ListProblemsRequest { probe: true, reference: String::new() }
-        );
+        let client =
+            self.clone().with_attempt_timeout(DIAGNOSIS_TIMEOUT).with_retry_timeout(RETRY_TIMEOUT);
+        let request = ListProblemsRequest { probe: true, reference: String::new() };
+        let listing = async { call!(client, list_problems, request) };
+        let result = match timeout(DIAGNOSIS_TIMEOUT, listing).await {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no leader has responded within {DIAGNOSIS_TIMEOUT:?}")),
+        };
 
         let mut report = Report::default();
         let (cause, remedy) = match result {
@@ -82,7 +92,7 @@ impl Client {
                 let cause = format!("the leader omitted {count} problems of nodes");
                 (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
             }
-            Err(error) => (error.to_string(), "check that a majority of the managers are running"),
+            Err(cause) => (cause, "check that a majority of the managers are running"),
         };
 
         report

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use swarm_api::id::{Id, IdBuf};
@@ -237,6 +237,7 @@ impl PlannedChecks {
     fn run(self) -> Failures {
         let mut failures = Failures::default();
         for (name, expected) in self.names {
+            let start = Instant::now();
             match swarm_dns::resolve(RESOLVER_ADDR, &name, TIMEOUT) {
                 Ok(actual) if actual == expected => {}
                 Ok(actual) => {
@@ -247,7 +248,13 @@ impl PlannedChecks {
                     );
                     failures.names.push((name, reason));
                 }
-                Err(error) => failures.names.push((name, format!("no response: {error}"))),
+                Err(error) => {
+                    failures.names.push((name, format!("no response: {error}")));
+                    // With a timeout for each name, the probe would not finish to report any.
+                    if start.elapsed() >= TIMEOUT {
+                        break;
+                    }
+                }
             }
         }
 

@@ -11,23 +11,17 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::timestamp;
 use swarm_api::{Network, Node, PeerAssignment};
 use swarm_problem::node::{NODE_DOWN, incoming};
-use swarm_problem::{Kind, Object, Problem, Report, Severity};
+use swarm_problem::{CHECK_FAILED, DIAGNOSIS_TIMEOUT, Kind, Object, PROBE_TIMEOUT, Problem, Report, Severity};
 use swarm_rpc::peer_client::PeerClient;
 use swarm_rpc::{DiagnoseNodeRequest, DiagnoseResponse, NodeDiagnosis};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Doctor, RECHECK_DELAY};
 use crate::assignment::Assignments;
 
-/// Timeout for a peer's response. An unhealthy node runs its checks twice, and a slow network
-/// extends its probes. An unreachable node is detected earlier, by the timeouts of the connection.
-const PEER_TIMEOUT: Duration = Duration::from_secs(45);
-/// Number of peers that run their checks concurrently in a small cluster. There is a limit because
-/// each of them probes all other nodes.
-const MIN_CONCURRENT_PEERS: usize = 12;
-/// In a large cluster, the concurrency is raised to the number of peers divided by this number, so
-/// that the total duration is that of about this many requests.
-const MAX_PEER_GROUPS: usize = 4;
+/// Number of peers that run their checks concurrently. There is a limit because each of them needs
+/// a connection, and probes all other nodes.
+const MAX_CONCURRENT_PEERS: usize = 256;
 /// Maximum tolerated clock skew. Larger values complicate log correlation and certificate
 /// validation.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
@@ -63,18 +57,23 @@ enum PeerError {
     Down,
     #[error(transparent)]
     Channel(swarm_ca::CaError),
-    #[error("no response within {PEER_TIMEOUT:?}")]
+    #[error("no response within {DIAGNOSIS_TIMEOUT:?}")]
     Timeout,
+    /// The request was sent too late for its timeout to be evidence against the peer.
+    #[error("the time ran out before the node could finish its checks")]
+    OutOfTime,
     #[error("{}", .0.message())]
     Rpc(tonic::Status),
 }
 
 impl Doctor {
-    /// Runs diagnostics on this node and requests diagnostics from all peers.
+    /// Runs diagnostics on this node and requests diagnostics from all peers, for at most
+    /// [`DIAGNOSIS_TIMEOUT`].
     pub async fn diagnose_cluster(&self) -> DiagnoseResponse {
+        let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
         let assignments = self.current_assignments();
         let peers = assignments.peers.values().cloned().collect();
-        let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers));
+        let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers, deadline));
 
         // A peer may differ only because a change has not reached both nodes yet. Ask such peers a
         // second time before reporting them.
@@ -84,14 +83,17 @@ impl Doctor {
                 suspects.push(peer.id().to_owned());
             }
         }
-        if !suspects.is_empty() {
+        if !suspects.is_empty() && Instant::now() + RECHECK_DELAY < deadline {
             sleep(RECHECK_DELAY).await;
             let current = self.current_assignments();
-            results.retain(|id, _| !suspects.contains(id));
+            results.retain(|id, _| !suspects.contains(id) || current.peers.contains_key(id));
             let peers = suspects.iter().filter_map(|id| current.peers.get(id).cloned()).collect();
-            let rechecked = self.diagnose_peers(peers).await;
+            let mut rechecked = self.diagnose_peers(peers, deadline).await;
             // This node may have been the one that was behind, so its digests are renewed too.
             local.network_digests = network_digests(&self.current_assignments());
+
+            // Without a second result, the first one stands.
+            rechecked.retain(|_, (_, result)| !matches!(result, Err(PeerError::OutOfTime)));
             results.extend(rechecked);
         }
 
@@ -122,26 +124,26 @@ impl Doctor {
         response
     }
 
-    /// Requests the diagnoses of `peers`, a few at a time. Returns them by node ID.
+    /// Requests the diagnoses of `peers`, and waits until `deadline`. Returns them by node ID.
     async fn diagnose_peers(
         &self,
         peers: Vec<Arc<PeerAssignment>>,
+        deadline: Instant,
     ) -> BTreeMap<IdBuf<Node>, (Arc<PeerAssignment>, PeerResult)> {
-        let concurrency = peers.len().div_ceil(MAX_PEER_GROUPS).max(MIN_CONCURRENT_PEERS);
         let mut requests = Vec::new();
         for peer in peers {
             let doctor = self.clone();
             requests.push(async move {
-                let result = doctor.diagnose_peer(&peer).await;
+                let result = doctor.diagnose_peer(&peer, deadline).await;
                 (peer.id().to_owned(), (peer, result))
             });
         }
 
-        futures::stream::iter(requests).buffer_unordered(concurrency).collect().await
+        futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_PEERS).collect().await
     }
 
     /// Requests a peer's diagnosis and returns it with the clock skew between the two nodes.
-    async fn diagnose_peer(&self, peer: &PeerAssignment) -> PeerResult {
+    async fn diagnose_peer(&self, peer: &PeerAssignment, deadline: Instant) -> PeerResult {
         if !peer.ready {
             return Err(PeerError::Down);
         }
@@ -150,10 +152,13 @@ impl Doctor {
         let channel = channel.map_err(PeerError::Channel)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
 
+        let is_late = Instant::now() + PROBE_TIMEOUT > deadline;
+        let timeout_error = if is_late { PeerError::OutOfTime } else { PeerError::Timeout };
+
         let sent = SystemTime::now();
-        let response = timeout(PEER_TIMEOUT, client.diagnose_node(DiagnoseNodeRequest {})).await;
+        let response = timeout_at(deadline, client.diagnose_node(DiagnoseNodeRequest {})).await;
         let received = SystemTime::now();
-        let response = response.map_err(|_| PeerError::Timeout)?;
+        let response = response.map_err(|_| timeout_error)?;
         let diagnosis = response.map_err(PeerError::Rpc)?.into_inner();
 
         // Use the identity verified by TLS, because the response could claim to be from any node.
@@ -188,6 +193,10 @@ fn compare_peer(
         Ok((diagnosis, skew)) => {
             check_clock_skew(peer, *skew, &mut report);
             compare_endpoints(assignments, local, diagnosis, &mut report);
+        }
+        Err(error @ PeerError::OutOfTime) => {
+            let object = Object::named("check", format!("of node {}", peer.hostname));
+            report.add(&CHECK_FAILED, object, error.to_string(), "run 'swarmctl doctor' on it");
         }
         Err(error) => {
             let kind = if peer.ready { NODE_UNREACHABLE } else { NODE_DOWN };

@@ -1,9 +1,11 @@
 //! The one format of a problem: its cause, the last log lines of its task, and its remedy.
 
 use std::collections::BTreeMap;
+use std::slice;
 
 use futures::future::join_all;
 use swarm_api::Problem;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 
@@ -23,6 +25,17 @@ impl LogTails {
             (id.clone(), lines)
         });
         Self(join_all(reads).await.into_iter().collect())
+    }
+
+    /// Like [`Self::read`], but omits each log that has not been read by `deadline`.
+    pub async fn read_until(client: &Client, problems: &[Problem], deadline: Instant) -> Self {
+        let with_task = problems.iter().filter(|problem| !problem.task_id.is_empty());
+        let reads = with_task
+            .take(MAX_TASKS)
+            .map(|problem| timeout_at(deadline, Self::read(client, slice::from_ref(problem))));
+
+        let finished = join_all(reads).await.into_iter().flatten();
+        Self(finished.flat_map(|tails| tails.0).collect())
     }
 
     /// Returns the lines that belong to `problem`.

@@ -15,7 +15,11 @@ use tokio::time::timeout;
 use crate::{Kind, Object, Problem, Report, Severity};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for all checks and probes of one node or of the leader, when they run for `doctor`.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time for which `doctor` waits for all nodes and the leader, so that it responds within 10
+/// seconds. It leaves them the time to report which of their probes has timed out.
+pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_millis(8500);
 
 pub const CHECK_FAILED: Kind = Kind::new(
     "check-failed",
@@ -102,20 +106,27 @@ impl<S: Clone + Send + Sync + 'static> Checks<S> {
     pub async fn run(&self, state: &S, now: UnixTime, depth: Depth) -> Report {
         let mut report = Report::default();
 
-        // One at a time, so that they need only one thread.
-        for (check, source) in &self.checks {
-            let run = run_check(check.clone(), source, state.clone(), now);
-            report.merge(source.finish(timeout(CHECK_TIMEOUT, run).await, now));
+        if depth == Depth::Checks {
+            // One at a time, so that they need only one thread.
+            for (check, source) in &self.checks {
+                let run = run_check(check.clone(), source, state.clone(), now);
+                report.merge(source.finish(timeout(CHECK_TIMEOUT, run).await, now));
+            }
+            return report;
         }
 
-        if depth == Depth::ChecksAndProbes {
-            let mut probes = Vec::new();
-            for (probe, source) in &self.probes {
-                probes.push(run_probe(probe.as_ref(), source, state, now).boxed());
-            }
-            for probed in join_all(probes).await {
-                report.merge(probed);
-            }
+        // A user is waiting, so one that hangs must not delay the others.
+        let mut runs = Vec::new();
+        for (check, source) in &self.checks {
+            let run = timeout(PROBE_TIMEOUT, run_check(check.clone(), source, state.clone(), now));
+            runs.push(run.map(move |outcome| source.finish(outcome, now)).boxed());
+        }
+        for (probe, source) in &self.probes {
+            runs.push(run_probe(probe.as_ref(), source, state, now).boxed());
+        }
+
+        for finished in join_all(runs).await {
+            report.merge(finished);
         }
         report
     }
@@ -256,7 +267,9 @@ mod tests {
         checks.add_probe(Disk);
         assert!(checks.run(&(), UnixTime::EPOCH, Depth::Checks).await.problems.is_empty());
 
+        let start = tokio::time::Instant::now();
         let problems = checks.run(&(), UnixTime::EPOCH, Depth::ChecksAndProbes).await.problems;
+        assert!(start.elapsed() < DIAGNOSIS_TIMEOUT);
         assert_eq!(problems[0].code, CHECK_FAILED.code);
         assert!(problems[0].is_unhealthy());
     }

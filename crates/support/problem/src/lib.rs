@@ -11,7 +11,7 @@ pub mod list;
 pub mod node;
 mod report;
 
-pub use check::{CHECK_FAILED, Check, Checks, Depth, Probe};
+pub use check::{CHECK_FAILED, Check, Checks, DIAGNOSIS_TIMEOUT, Depth, PROBE_TIMEOUT, Probe};
 pub use kind::Kind;
 pub use report::{Entry, Report};
 pub use swarm_api::{Problem, ProblemObject as Object, ProblemSeverity as Severity};

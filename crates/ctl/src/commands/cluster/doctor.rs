@@ -2,6 +2,7 @@
 //! service or task.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
@@ -9,6 +10,7 @@ use swarm_api::Problem;
 use swarm_api::sanitize::escape_control;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts, is_healthy};
 use swarm_rpc::{DiagnoseResponse, ListProblemsRequest, NodeDiagnosis};
+use tokio::time::Instant;
 use tonic::Response;
 
 use crate::client::{Client, call, into_local_response};
@@ -23,6 +25,8 @@ const EXIT_UNHEALTHY: u8 = 1;
 /// Maximum number of nodes under which the same problem is printed. If more nodes report it, it is
 /// printed once.
 const MAX_REPETITIONS: usize = 3;
+/// Time after which the report is printed without log lines, which only supplement its problems.
+const LOGS_DEADLINE: Duration = Duration::from_secs(9);
 
 #[derive(Args, Debug)]
 pub struct DoctorFlags {
@@ -37,12 +41,13 @@ impl DoctorFlags {
     /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if
     /// any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let deadline = Instant::now() + LOGS_DEADLINE;
         let format = self.format.parse()?;
         let Diagnosis { report, notes } = match &self.reference {
             Some(reference) => diagnose_one(client, reference).await?,
             None => diagnose(client, TaskErrors::Include).await?,
         };
-        let tails = LogTails::read(client, &report.problems).await;
+        let tails = LogTails::read_until(client, &report.problems, deadline).await;
 
         match format {
             Some(format) => {

@@ -18,8 +18,6 @@ use tonic::{Response, Status};
 const MAX_CONCURRENCY: usize = 64;
 /// Time for all nodes to confirm a new policy.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for all nodes to check their containers. A node responds after 15 seconds at the latest.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum size of a node's response in bytes.
 const MAX_RESPONSE_SIZE: usize = 512 << 10;
 
@@ -54,14 +52,14 @@ pub async fn await_policy(context: &ControlContext) -> Vec<String> {
     warnings
 }
 
-/// Returns the violations by the standalone containers of all nodes.
-pub async fn container_violations(context: &ControlContext) -> GetTrustStatusResponse {
+/// Returns the violations by the standalone containers of all nodes that respond within `timeout`.
+pub async fn container_violations(context: &ControlContext, timeout: Duration) -> GetTrustStatusResponse {
     let call = |mut peer: PeerClient<Channel>| async move {
         peer.list_trust_violations(ListTrustViolationsRequest {}).await
     };
 
     let mut status = GetTrustStatusResponse::default();
-    for (node, result) in call_nodes(context, STATUS_TIMEOUT, call).await {
+    for (node, result) in call_nodes(context, timeout, call).await {
         let ListTrustViolationsResponse { violations, unchecked } = match result {
             Ok(response) => response,
             Err(error) => {

@@ -1,15 +1,19 @@
 //! Reports the workloads that violate the trust policy. This calls nodes and registries.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use swarm_api::{Node, TrustMode};
 use swarm_control::ControlContext;
-use swarm_problem::{Kind, Object, Probe, Report, Severity};
+use swarm_problem::{Kind, Object, PROBE_TIMEOUT, Probe, Report, Severity};
 use swarm_raft_store::View;
-use swarm_rpc::{GetTrustStatusRequest, WorkloadViolation};
+use swarm_rpc::WorkloadViolation;
 
 use super::status;
 use crate::admission::Admission;
 
+/// Ends before the probe does, so that one silent node or registry does not hide all violations.
+const TIMEOUT: Duration = PROBE_TIMEOUT.saturating_sub(Duration::from_secs(1));
 const POLICY: &str = "trust policy";
 const RETRY: &str = "resolve the cause, then run 'swarmctl doctor' again";
 
@@ -39,7 +43,7 @@ impl Probe<View> for TrustViolations {
     fn probe<'a>(&'a self, view: &'a View) -> BoxFuture<'a, Report> {
         Box::pin(async move {
             let mut report = Report::default();
-            match status::get(&self.context, &self.admission, GetTrustStatusRequest {}).await {
+            match status::get_within(&self.context, &self.admission, TIMEOUT).await {
                 Ok(status) => {
                     for violation in &status.violations {
                         add_violation(violation, &mut report);

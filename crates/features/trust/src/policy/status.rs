@@ -17,8 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use super::nodes;
 use crate::admission::Admission;
 
-/// Time to verify the images whose stored evidence does not satisfy the policy.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for all nodes to check their containers, and to verify the images whose stored evidence
+/// does not satisfy the policy. A node responds after 15 seconds at the latest.
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of images that are verified concurrently.
 const MAX_CONCURRENCY: usize = 8;
 
@@ -28,12 +29,21 @@ pub async fn get(
     admission: &Admission,
     _request: GetTrustStatusRequest,
 ) -> Result<GetTrustStatusResponse, ApiError> {
+    get_within(context, admission, TIMEOUT).await
+}
+
+/// Like [`get`], but waits for nodes and registries for at most `timeout`.
+pub(super) async fn get_within(
+    context: &ControlContext,
+    admission: &Admission,
+    timeout: Duration,
+) -> Result<GetTrustStatusResponse, ApiError> {
     let view = context.view().await?;
     let Some(evaluator) = stored_cluster(&view)?.trust_evaluator() else {
         return Ok(GetTrustStatusResponse::default());
     };
     let (mut status, verified) =
-        tokio::join!(nodes::container_violations(context), verify(admission, evaluator, &view));
+        tokio::join!(nodes::container_violations(context, timeout), verify(admission, evaluator, &view, timeout));
 
     for service in view.all::<Service>() {
         let mut violations = admission.current_violations(&evaluator, service);
@@ -64,6 +74,7 @@ async fn verify(
     admission: &Admission,
     evaluator: Evaluator<'_>,
     view: &View,
+    timeout: Duration,
 ) -> BTreeMap<String, ImageEvidence> {
     use ViolationReason::{NotSigned, NotVerified, RepositoryNotSigned, Unresolved};
 
@@ -79,7 +90,7 @@ async fn verify(
         }
     }
 
-    let deadline = Instant::now() + VERIFY_TIMEOUT;
+    let deadline = Instant::now() + timeout;
     let mut lookups = Vec::new();
     for (image, query) in queries {
         lookups.push(async move {
