@@ -12,6 +12,7 @@ use swarm_api::{
 };
 
 use super::global::eligible_nodes;
+use super::unreachable::is_eviction_paused;
 use crate::cron::CronSchedule;
 use crate::job;
 use crate::pass::Pass;
@@ -168,9 +169,8 @@ impl RunProgress {
 }
 
 fn is_working(pass: &Pass<'_>, task: &Task) -> bool {
-    task.should_run()
-        && !task.is_terminal()
-        && NodeCondition::for_task(pass, task) != NodeCondition::Down
+    let is_down = NodeCondition::for_task(pass, task) == NodeCondition::Down;
+    task.should_run() && !task.is_terminal() && (!is_down || is_eviction_paused(pass, task))
 }
 
 fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {

@@ -28,8 +28,10 @@ pub(super) fn is_held<T: Borrow<Task>>(
     // A drain is a request to stop the tasks, whether or not they can move.
     let node = pass.node_of(task).filter(|node| node.availability() != NodeAvailability::Drain);
     let is_node_down = node.is_some_and(|node| node.is_down());
-    // The job orchestrator counts such a task as ended, and a global one is never replaced.
-    if !has_started || !is_node_down || service.is_job() || service.is_global() {
+    // The job orchestrator counts such a task as ended once eviction is not paused, and a global
+    // one is never replaced.
+    let has_ended = service.is_job() && !is_eviction_paused(pass, task);
+    if !has_started || !is_node_down || has_ended || service.is_global() {
         return false;
     }
 

@@ -130,6 +130,35 @@ fn job_task_moves_off_down_or_drained_node() {
 }
 
 #[test]
+fn job_task_keeps_running_while_eviction_is_paused() {
+    for is_global in [false, true] {
+        let mut world = World::new(&["a"]);
+        if is_global {
+            world.create_service("sum", 0, as_global_job);
+        } else {
+            world.create_service("sum", 1, as_job(1, 1));
+        }
+        world.converge();
+        let before = active_job_tasks(&world, "sum");
+
+        world.set_node_state("a", NodeState::NodeDown);
+        world.edit::<Node>("a", |node| node.status.as_mut().unwrap().eviction_paused = true);
+        world.advance_secs(30);
+        assert_eq!(world.tasks("sum"), before);
+        assert_eq!(run_states(&world, "sum"), [RunState::Active]);
+
+        world.edit::<Node>("a", |node| node.status.as_mut().unwrap().eviction_paused = false);
+        world.run_passes();
+        if is_global {
+            assert_eq!(run_states(&world, "sum"), [RunState::Failed]);
+        } else {
+            assert_eq!(world.tasks("sum")[0].desired_state(), TaskState::Shutdown);
+            assert_eq!(world.tasks("sum").len(), 2);
+        }
+    }
+}
+
+#[test]
 fn global_job_runs_once_per_node_including_new_nodes() {
     let mut world = World::new(&["a", "b"]);
     world.create_service("clean", 0, as_global_job);
