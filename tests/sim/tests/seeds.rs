@@ -55,12 +55,12 @@ fn equal_election_timeouts_do_not_livelock() {
 
 #[test]
 fn exited_leader_is_replaced_without_a_timeout() {
-    run_passing(&["--scenario", "leader-exit", "--seeds", "3"]);
+    run_passing(&["--scenario", "leader-exit", "--seeds", "4"]);
 }
 
 #[test]
 fn starved_managers_keep_leader_and_fail_over() {
-    run_passing(&["--scenario", "starved", "--seeds", "3"]);
+    run_passing(&["--scenario", "starved", "--seeds", "4"]);
 }
 
 #[test]
