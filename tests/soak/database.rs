@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use support::{Outcome, eventually, postgres};
 
+use crate::backup;
 use crate::report::Invariant;
 use crate::run::{MANAGERS, Run, output};
 use crate::timeline::{Cause, Kind};
@@ -16,7 +17,8 @@ const NODE_COUNT: usize = 3;
 /// Transactions per connection. Each takes 50 ms.
 const BATCH_SIZE: u64 = 40;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
-const MOVE_INTERVAL: Duration = Duration::from_secs(45);
+/// Time between a backup and a move.
+const OPERATION_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout of a connection in seconds.
 const TIMEOUT: &str = "30";
 /// Detects a lost host within 10 seconds, so that the client writes again soon after the recovery.
@@ -103,43 +105,60 @@ pub fn wait_available(run: &Run) {
     });
 }
 
-/// Moves the volume to another node at intervals, until the run ends.
-pub fn move_volume(run: &Run) {
-    while run.pause(MOVE_INTERVAL) {
-        let Some(source) = current_node(run) else { continue };
-        let others: Vec<&str> = nodes(run).into_iter().filter(|node| *node != source).collect();
-        let destination = run.pick(&others, Kind::Move);
-        run.log(&format!("moving the volume from {source} to {destination}"));
-
-        let attempt = |manager: &str| {
-            // An interrupted command leaves the move running.
-            if current_node(run).as_deref() == Some(destination) {
-                return Ok(String::new());
-            }
-            run.ctl(manager, &format!("volume move pgdata {destination}"))
-        };
-        let start = || run.operate(Kind::Move, attempt);
-        run.outage(Cause::DatabaseDown, &source, start, || wait_available(run));
-        run.log("the volume has moved");
+/// Alternately backs up the volume and moves it, until the run ends. Returns the rows that the last
+/// backup must contain.
+pub fn back_up_and_move(run: &Run) -> BTreeSet<u64> {
+    let mut backed_up = BTreeSet::new();
+    while run.pause(OPERATION_INTERVAL) {
+        backed_up = backup::create(run).unwrap_or(backed_up);
+        run.pause(OPERATION_INTERVAL);
+        move_volume(run);
     }
+    backed_up
+}
+
+fn move_volume(run: &Run) {
+    let Some(source) = current_node(run) else { return };
+    let others: Vec<&str> = nodes(run).into_iter().filter(|node| *node != source).collect();
+    let destination = run.pick(&others, Kind::Move);
+    run.log(&format!("moving the volume from {source} to {destination}"));
+
+    let attempt = |manager: &str| {
+        // An interrupted command leaves the move running.
+        if current_node(run).as_deref() == Some(destination) {
+            return Ok(String::new());
+        }
+        run.ctl(manager, &format!("volume move pgdata {destination}"))
+    };
+    let start = || run.operate(Kind::Move, attempt);
+    run.outage(Cause::DatabaseDown, &source, start, || wait_available(run));
+    run.log("the volume has moved");
+}
+
+/// Returns the IDs of the intact rows.
+pub fn read_rows(run: &Run) -> Option<BTreeSet<u64>> {
+    let query = ["SELECT id FROM t WHERE body = md5(id::text)".to_owned()];
+    let read = || output(psql(run, run.manager(), &query));
+    run.require(Invariant::Durability, "read the rows", read).map(|rows| parse_ids(&rows))
 }
 
 /// Checks that the database has every acknowledged row, and that its tables and indexes are intact.
-pub fn verify(run: &Run, acknowledged: &BTreeSet<u64>) {
-    let query = ["SELECT id FROM t WHERE body = md5(id::text)".to_owned()];
-    let read = || output(psql(run, "m1", &query));
-    let Some(rows) = run.require(Invariant::Durability, "read the rows", read) else { return };
+/// `label` names the rows in the report.
+pub fn verify(run: &Run, label: &str, acknowledged: &BTreeSet<u64>) {
+    let Some(stored) = read_rows(run) else { return };
 
-    let stored = parse_ids(&rows);
     let lost: Vec<&u64> = acknowledged.difference(&stored).collect();
     if let Some(first) = lost.first() {
-        run.violate(Invariant::Durability, format!("{} rows are lost, from {first}", lost.len()));
+        run.violate(
+            Invariant::Durability,
+            format!("{label}: {} are lost, from {first}", lost.len()),
+        );
     }
 
     let check = "exec db pg_amcheck --install-missing --heapallindexed postgres";
     if let Err(error) = run.ctl("m1", check) {
         run.violate(Invariant::Durability, format!("pg_amcheck: {error}"));
     }
-    let figure = format!("Rows: {} acknowledged, {} lost", acknowledged.len(), lost.len());
+    let figure = format!("{label}: {} acknowledged, {} lost", acknowledged.len(), lost.len());
     run.report.lock().figures.push(figure);
 }

@@ -1,8 +1,8 @@
 //! Soak test: a cluster of real daemons runs a mixed workload under the faults of the lab's catalog.
 //! Invoked by `cargo xtask soak`. Requires root and the binaries in `SWARM_BIN_DIR`.
 //!
-//! - [`https`], [`mesh`], [`database`], [`ledger`], [`register`], [`singleton`], [`release`]: the
-//!   workloads.
+//! - [`https`], [`mesh`], [`database`], [`backup`], [`ledger`], [`register`], [`singleton`],
+//!   [`release`]: the workloads.
 //! - [`scenario`], [`fault`]: the faults, and their injector.
 //! - [`diagnosis`]: the checks of `doctor` during a fault. [`table`]: the cost of each fault.
 //! - [`timeline`]: outages, and the failures that they explain.
@@ -13,6 +13,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod audit;
+mod backup;
 mod database;
 mod diagnosis;
 mod fault;
@@ -93,6 +94,7 @@ fn soak(run: &mut Run) {
     singleton::deploy(run);
     let registers = Registers::deploy(run);
     database::deploy(run);
+    backup::deploy(run);
     let releases = Releases::deploy(run);
     let client = HttpsClient::new(run);
     for node in run.nodes() {
@@ -101,7 +103,7 @@ fn soak(run: &mut Run) {
 
     run.begin();
     let run = &*run;
-    let (rows, samples) = std::thread::scope(|scope| {
+    let (rows, backed_up, samples) = std::thread::scope(|scope| {
         for index in 0..https::CLIENTS {
             let client = &client;
             scope.spawn(move || client.send_requests(run, index));
@@ -116,17 +118,19 @@ fn soak(run: &mut Run) {
         scope.spawn(|| singleton::watch(run));
         scope.spawn(|| fault::inject(run, &client));
         scope.spawn(|| ledger::write(run));
-        scope.spawn(|| database::move_volume(run));
+        let operator = scope.spawn(|| database::back_up_and_move(run));
         scope.spawn(|| releases.build_and_update(run, &client));
         scope.spawn(|| releases.push_commits(run, &client));
         let writer = scope.spawn(|| database::write(run));
         let samples = usage::sample(run);
-        (writer.join().expect("the database writer panicked"), samples)
+        let rows = writer.join().expect("the database writer panicked");
+        (rows, operator.join().expect("a volume operation panicked"), samples)
     });
 
     run.log("checking the final state");
     run.judge_requests();
-    database::verify(run, &rows);
+    database::verify(run, "Rows", &rows);
+    backup::verify(run, &backed_up);
     registers.verify(run);
     trend::judge(run, &samples);
     audit::check(run, &baseline);

@@ -31,7 +31,7 @@ const INVARIANTS: [(Invariant, &str); 9] = [
     (Invariant::Exclusion, "The singleton never runs twice"),
     (Invariant::Diagnosis, "doctor names each fault in time, and nothing else"),
     (Invariant::Availability, "No request fails, unless a fault interrupts it"),
-    (Invariant::Progress, "Every build, update, sync and volume move completes"),
+    (Invariant::Progress, "Every build, update, sync, backup and volume move completes"),
     (Invariant::Recovery, "No process crashes, and the cluster recovers from every fault"),
     (Invariant::Flatness, "Memory, descriptors, mounts and disk usage stay flat"),
     (Invariant::Cleanup, "Removing the workloads releases their resources"),

@@ -19,7 +19,7 @@ pub enum Cause {
     NoQuorum,
     /// The fault must not fail any request.
     Harmless,
-    /// The database's only task is down, because its volume moves or its host is lost.
+    /// The database's only task is down, because of a move or a backup, or its host is lost.
     DatabaseDown,
 }
 
@@ -48,11 +48,12 @@ pub enum Kind {
     Update,
     Sync,
     Move,
+    Backup,
     Prune,
 }
 
 impl Kind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Https,
         Self::Port,
         Self::Vip,
@@ -62,6 +63,7 @@ impl Kind {
         Self::Update,
         Self::Sync,
         Self::Move,
+        Self::Backup,
         Self::Prune,
     ];
 
@@ -110,7 +112,7 @@ impl Outage {
             Kind::Api => request.node == self.node || start < self.injected_at + API_RECOVERY,
             Kind::Sql | Kind::Build => request.node == self.node,
             // These involve several nodes. They are retried, and must succeed eventually.
-            Kind::Update | Kind::Sync | Kind::Move | Kind::Prune => true,
+            Kind::Update | Kind::Sync | Kind::Move | Kind::Backup | Kind::Prune => true,
         };
         is_affected && self.disables_node_for(request.kind)
     }

@@ -11,7 +11,9 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::timestamp;
 use swarm_api::{Network, Node, PeerAssignment};
 use swarm_problem::node::{NODE_DOWN, incoming};
-use swarm_problem::{CHECK_FAILED, DIAGNOSIS_TIMEOUT, Kind, Object, PROBE_TIMEOUT, Problem, Report, Severity};
+use swarm_problem::{
+    CHECK_FAILED, DIAGNOSIS_TIMEOUT, Kind, Object, PROBE_TIMEOUT, Problem, Report, Severity,
+};
 use swarm_rpc::peer_client::PeerClient;
 use swarm_rpc::{DiagnoseNodeRequest, DiagnoseResponse, NodeDiagnosis};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -73,7 +75,8 @@ impl Doctor {
         let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
         let assignments = self.current_assignments();
         let peers = assignments.peers.values().cloned().collect();
-        let (mut local, mut results) = tokio::join!(self.diagnose(), self.diagnose_peers(peers, deadline));
+        let (mut local, mut results) =
+            tokio::join!(self.diagnose(), self.diagnose_peers(peers, deadline));
 
         // A peer may differ only because a change has not reached both nodes yet. Ask such peers a
         // second time before reporting them.

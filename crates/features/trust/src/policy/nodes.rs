@@ -53,7 +53,10 @@ pub async fn await_policy(context: &ControlContext) -> Vec<String> {
 }
 
 /// Returns the violations by the standalone containers of all nodes that respond within `timeout`.
-pub async fn container_violations(context: &ControlContext, timeout: Duration) -> GetTrustStatusResponse {
+pub async fn container_violations(
+    context: &ControlContext,
+    timeout: Duration,
+) -> GetTrustStatusResponse {
     let call = |mut peer: PeerClient<Channel>| async move {
         peer.list_trust_violations(ListTrustViolationsRequest {}).await
     };

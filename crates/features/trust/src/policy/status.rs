@@ -42,8 +42,10 @@ pub(super) async fn get_within(
     let Some(evaluator) = stored_cluster(&view)?.trust_evaluator() else {
         return Ok(GetTrustStatusResponse::default());
     };
-    let (mut status, verified) =
-        tokio::join!(nodes::container_violations(context, timeout), verify(admission, evaluator, &view, timeout));
+    let (mut status, verified) = tokio::join!(
+        nodes::container_violations(context, timeout),
+        verify(admission, evaluator, &view, timeout)
+    );
 
     for service in view.all::<Service>() {
         let mut violations = admission.current_violations(&evaluator, service);
