@@ -126,6 +126,13 @@ fn standalone_containers_stop_and_start_in_order() {
     assert!(ctl("exec app ip addr").contains("172.30.0.2"));
     take_events(&cluster, "m1", 4);
 
+    // This job exits with 0 when it is asked to stop, and has then not done its work.
+    let job = "--mode replicated-job --restart-condition none --stop-signal QUIT";
+    let script = "trap \"exit 0\" QUIT; echo job >> /e/events; sleep 1000 & wait";
+    let mount = format!("--mount type=bind,src={dir},dst=/e");
+    ctl(&format!("service create -d --name job {job} {mount} busybox sh -c '{script}'"));
+    take_events(&cluster, "m1", 1);
+
     // The daemon is down, and systemd's timeout is extended.
     cluster.lab().stop("m1").unwrap();
     let socket = cluster.state_dir("m1").with_file_name("notify");
@@ -140,6 +147,8 @@ fn standalone_containers_stop_and_start_in_order() {
     // The bind source appears late. In the meantime, no other container takes the static address.
     std::fs::remove_dir(&late).unwrap();
     boot(&cluster, "m1");
+    wait_for_output(&cluster, "m1", "swarmctl service ps --no-trunc job", "the node was restarted");
+    ctl("service rm job");
     let state = "swarmctl container inspect -f '{{.State.Status}} {{.RestartCount}}'";
     wait_for_output(&cluster, "m1", &format!("{state} dynamic"), "running 0");
     wait_for_output(&cluster, "m1", "swarmctl doctor", "container vpn");

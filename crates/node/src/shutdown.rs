@@ -28,6 +28,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(25 * 60);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Error of a task that is stopped while no agent runs. The next agent would otherwise take exit
+/// code 0 for the completion of a job.
+const INTERRUPTED: &str = "the node was restarted";
 
 /// Stops everything that runs on this host, at most once per daemon. Clones share state.
 #[derive(Clone)]
@@ -133,6 +136,10 @@ impl Shutdown {
         let Ok(container) = self.engine.inspect(&container_id) else { return };
         if let (Some(agent), Some(task_id)) = (agent, task_id_of(&container)) {
             agent.stop_task(task_id).await;
+        } else if container.phase == Phase::Running
+            && let Err(error) = self.engine.set_exit_error(&container_id, INTERRUPTED).await
+        {
+            tracing::warn!(container = container_id, %error, "failed to mark task as interrupted");
         }
 
         // Has no effect if the agent has stopped the container.

@@ -192,6 +192,8 @@ impl Engine {
         // A power loss may have truncated unsynced container files.
         swarm_disk::with_reserved_space(&dir, || write_files(record, &dir))
             .map_err(EngineError::io(format!("write files of container {}", record.name)))?;
+        ignore_not_found(fs::remove_file(dir.join(super::restore::EXIT_ERROR_FILE)))
+            .map_err(EngineError::io("remove exit error"))?;
         // The exit file may be missing if the disk was full.
         ignore_not_found(fs::remove_file(dir.join(file::EXIT)))
             .map_err(EngineError::io("remove exit status"))

@@ -24,8 +24,18 @@ use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Exit code of a container if its exit was not observed.
 const UNKNOWN_EXIT_CODE: i32 = 255;
+/// File in a container's directory with the text of [`Engine::set_exit_error`].
+pub(super) const EXIT_ERROR_FILE: &str = "exit-error";
 
 impl Engine {
+    /// Makes `reason` the error of the running container's exit, whatever its exit code. It is
+    /// stored durably, so a caller that is about to stop the container need not see the exit.
+    pub async fn set_exit_error(&self, id: &str, reason: &'static str) -> Result<(), EngineError> {
+        let path = self.container_dir(&self.find_entry(id)?.id).join(EXIT_ERROR_FILE);
+        let write = move || swarm_disk::write_atomic(&path, 0o600, reason.as_bytes()).map(drop);
+        spawn_blocking(write).await?.map_err(EngineError::io("write exit error"))
+    }
+
     /// Loads all container records and reconnects to their shims.
     pub(super) async fn restore(&self) -> Result<(), EngineError> {
         let engine = self.clone();
@@ -269,9 +279,10 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
     super::ipc::unmount_shm(&run_dir);
     let path = dir.join(file::EXIT);
     if let Ok(text) = retry_transient(|| async { Ok(tokio::fs::read(&path).await?) }).await
-        && let Ok(status) = serde_json::from_slice(&text)
+        && let Ok(status) = serde_json::from_slice::<ExitStatus>(&text)
     {
-        return status;
+        let reason = tokio::fs::read_to_string(dir.join(EXIT_ERROR_FILE)).await.ok();
+        return ExitStatus { error: status.error.or(reason), ..status };
     }
 
     let result = spawn_blocking(move || {
