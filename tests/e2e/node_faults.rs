@@ -1,4 +1,4 @@
-//! Partitions, clones, reverted disks and reboots of a worker.
+//! Partitions, clones, reverted disks and reboots of a worker, and the wrong clock of a manager.
 
 use support::{Cluster, eventually, get};
 
@@ -60,6 +60,26 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     let reverted = copies.lines().next().expect("the volume should have a copy");
     cluster.ctl("m1", &["volume", "promote", "--yes", "data", reverted]).ok();
     cluster.wait_running("m1", "db", 1);
+
+    removed_volume_survives_a_start_with_a_wrong_clock(&cluster);
+}
+
+fn removed_volume_survives_a_start_with_a_wrong_clock(cluster: &Cluster) {
+    cluster.ctl("m1", &["service", "rm", "db"]).ok();
+    let remove = "swarmctl volume rm data; swarmctl volume copies data";
+    wait_for_output(cluster, "m1", remove, "removed");
+
+    // The copy is retained for one day, and the manager starts two days ahead.
+    cluster.lab_command("kill", &["m1"]).ok();
+    cluster.lab_command("fault", &["clock", "m1", "172800"]).ok();
+    cluster.lab_command("start", &["m1"]).ok();
+
+    // A running task shows that the reconciler has made its first pass, which covers all volumes.
+    wait_for_output(cluster, "m1", "swarmctl node ls", "Leader");
+    cluster.create_idle("later", "--constraint node.role==manager");
+    cluster.wait_running("m1", "later", 1);
+    let copies = cluster.ctl("m1", &["volume", "copies", "data"]).ok();
+    assert!(copies.contains("removed"), "{copies}");
 }
 
 #[test]
