@@ -81,6 +81,10 @@ pub struct Link {
     pub(crate) vxlan: Option<Vxlan>,
     pub(crate) is_tap: bool,
     pub(crate) is_bridge: bool,
+    /// Whether the link is of a kind that ends on this host: veth, TAP or dummy.
+    pub(crate) is_host_only: bool,
+    /// Index of the bridge or bond that the link is a port of.
+    pub(crate) controller: Option<u32>,
     /// Whether this crate created the link as the parent of a LAN network.
     pub(crate) is_managed: bool,
 }
@@ -371,12 +375,16 @@ impl Link {
                 LinkAttribute::IfName(name) => link.name = name,
                 LinkAttribute::IfAlias(alias) => link.is_managed = alias == MANAGED_ALIAS,
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
+                LinkAttribute::Controller(index) => link.controller = Some(index),
                 LinkAttribute::OperState(state) => link.ready = state == State::Up,
                 LinkAttribute::Address(mac) => link.mac = mac.try_into().ok(),
                 LinkAttribute::LinkInfo(infos) => {
                     link.vxlan = infos.iter().find_map(parse_vxlan);
                     link.is_tap = infos.contains(&LinkInfo::Kind(InfoKind::Tun));
                     link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
+                    link.is_host_only = [InfoKind::Veth, InfoKind::Tun, InfoKind::Dummy]
+                        .into_iter()
+                        .any(|kind| infos.contains(&LinkInfo::Kind(kind)));
                 }
                 _ => {}
             }

@@ -11,6 +11,7 @@ use super::{NodeNet, State};
 use crate::change::{Changes, ObjectKind};
 use crate::error::Result;
 use crate::kernel::sysctl::{self, Family};
+use crate::netlink::link::Link;
 
 #[derive(Debug)]
 pub(super) struct Forwarding {
@@ -20,11 +21,18 @@ pub(super) struct Forwarding {
     enabled: BTreeSet<Family>,
     /// Whether the daemon may drop the packets of other programs.
     may_restrict: bool,
+    /// Names of the bridges that other machines are connected to.
+    lan_bridges: BTreeSet<String>,
 }
 
 impl Forwarding {
     pub fn new(enabled: BTreeSet<Family>, may_restrict: bool) -> Self {
-        Self { needed: None, enabled, may_restrict }
+        Self { needed: None, enabled, may_restrict, lan_bridges: BTreeSet::new() }
+    }
+
+    /// Returns the bridges on which neighbors can send packets, and not only this host's guests.
+    pub fn lan_bridges(&self) -> BTreeSet<String> {
+        self.lan_bridges.clone()
     }
 
     /// Returns the families in which the host must not route for its neighbors.
@@ -61,7 +69,16 @@ impl NodeNet {
             self.inner.records.update_forwarding(&state.forwarding.enabled).await?;
         }
 
+        self.update_lan_bridges(state).await?;
         state.forwarding.needed = Some(needed);
+        Ok(())
+    }
+
+    /// Reads the host's bridges again. The caller must then commit the host rules.
+    pub(super) async fn update_lan_bridges(&self, state: &mut State) -> Result<()> {
+        if !state.forwarding.restricted().is_empty() {
+            state.forwarding.lan_bridges = lan_bridges(&self.inner.host.links.list().await?);
+        }
         Ok(())
     }
 
@@ -80,6 +97,15 @@ impl NodeNet {
         }
         Ok(())
     }
+}
+
+/// Returns the bridges with a port that leads to other machines, such as a NIC, a bond or a VLAN.
+fn lan_bridges(links: &[Link]) -> BTreeSet<String> {
+    let external_ports = links.iter().filter(|link| !link.is_host_only);
+    let controllers: BTreeSet<u32> = external_ports.filter_map(|link| link.controller).collect();
+
+    let bridges = links.iter().filter(|link| link.is_bridge && controllers.contains(&link.index));
+    bridges.map(|bridge| bridge.name.clone()).collect()
 }
 
 impl State {

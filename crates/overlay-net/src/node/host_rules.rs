@@ -137,6 +137,7 @@ impl State {
             has_networks,
             has_ipv6_egress: self.forwarded_families().contains(&Family::Ipv6),
             restricted: self.forwarding.restricted(),
+            lan_bridges: self.forwarding.lan_bridges(),
             gateways: self.reachable_gateway_aliases(),
             ..HostRules::default()
         };

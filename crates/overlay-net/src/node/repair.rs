@@ -196,6 +196,7 @@ impl NodeNet {
         state.watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
 
         self.repair_forwarding(&state, &mut changes).await?;
+        self.update_lan_bridges(&mut state).await?;
 
         let mut settings = Vec::new();
         for network in state.networks.values() {

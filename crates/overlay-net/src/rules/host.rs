@@ -58,6 +58,8 @@ pub(crate) struct HostRules {
     pub has_ipv6_egress: bool,
     /// The families in which the host must not route for its neighbors.
     pub restricted: BTreeSet<Family>,
+    /// Names of the bridges that neighbors are connected to.
+    pub lan_bridges: BTreeSet<String>,
     /// Maps each published port to an address and port on the network-side end of an uplink.
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
     /// Ports on single addresses that are excluded from the wider entries of `ports`.
@@ -99,7 +101,7 @@ impl HostRules {
         add_mss_clamp_chain(&mut batch);
         add_masquerade_rules(&mut batch, &self.source_addresses);
         if self.restricted.contains(&Family::Ipv4) {
-            guard::add_transit_chain(&mut batch);
+            guard::add_transit_chain(&mut batch, &self.lan_bridges);
         }
 
         batch.with_ipv6_table(|batch| self.replace_ipv6_table(batch));
@@ -119,7 +121,7 @@ impl HostRules {
         guard::add_ipv6_filter_chains(batch, self.data_path.as_ref());
         add_mss_clamp_chain(batch);
         if is_restricted {
-            guard::add_transit_chain(batch);
+            guard::add_transit_chain(batch, &self.lan_bridges);
         }
 
         batch.add_base_chain("postrouting", POSTROUTING);

@@ -59,6 +59,32 @@ async fn host_routes_for_neighbors_only_if_it_did_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
+async fn host_routes_for_a_bridge_only_while_it_has_no_external_port() {
+    let cluster = TestCluster::new(1).await;
+    let host = &cluster.hosts[0];
+    run_command(&host.ns, "sysctl -qw net.ipv4.ip_forward=0").await;
+    let _server = add_private_network(&cluster).await;
+    for command in [
+        "ip link add vmbr0 up type bridge",
+        "ip link set eth0 master vmbr0",
+        "ip address flush dev eth0",
+        "ip address add 192.0.2.1/24 dev vmbr0",
+    ] {
+        run_command(&host.ns, command).await;
+    }
+    cluster.apply(1, &[], |_| {}).await;
+
+    // The only port is a veth, as on Docker's bridge.
+    let response = request_tcp(&cluster.client, (PRIVATE_HOST, 80)).await.unwrap();
+    assert_eq!(response, "private 192.0.2.100");
+
+    run_command(&host.ns, "ip link add nic master vmbr0 type vxlan id 7 dstport 8472").await;
+    host.net.repair().await;
+    assert!(request_tcp(&cluster.client, (PRIVATE_HOST, 80)).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn interface_with_a_similar_name_is_not_an_uplink() {
     let cluster = TestCluster::new(1).await;
     let _server = add_private_network(&cluster).await;

@@ -80,20 +80,26 @@ fn add_forward_chain(batch: &mut Batch) {
 }
 
 /// Adds the chain that keeps the host from routing between its other interfaces.
-pub(super) fn add_transit_chain(batch: &mut Batch) {
+pub(super) fn add_transit_chain(batch: &mut Batch, lan_bridges: &BTreeSet<String>) {
     batch.add_base_chain("transit", FORWARD);
     let allowed = [
         Rule::new().ct_state_established_or_related(),
         Rule::new().iifname_prefix(UPLINK_PREFIX),
         Rule::new().oifname_prefix(UPLINK_PREFIX),
         // Docker and libvirt may start after this daemon, and cannot override its drop rule. Their
-        // guests send through a bridge, and receive through translated ports.
-        Rule::new().iifkind("bridge"),
+        // guests receive through translated ports.
         Rule::new().ct_status_dnat(),
     ];
     for rule in allowed {
         batch.add_rule("transit", &rule.accept());
     }
+
+    // With `br_netfilter`, this chain also sees the frames that stay within a bridge.
+    for bridge in lan_bridges {
+        batch.add_rule("transit", &Rule::new().iifname(bridge).oifname_is_not(bridge).drop());
+    }
+    // The other bridges have only guests.
+    batch.add_rule("transit", &Rule::new().iifkind("bridge").accept());
     batch.add_rule("transit", &Rule::new().drop());
 }
 
