@@ -116,6 +116,7 @@ impl DataPlane {
     async fn open(&self, data_path_address: IpAddr, vxlan_port: u16) -> Result<NodeNet> {
         let config = NetConfig {
             run_dir: self.run_dir.clone(),
+            state_dir: self.state_dir.root().to_owned(),
             data_path_address,
             vxlan_port,
             tunnel_command: self.tunnel_command.clone(),

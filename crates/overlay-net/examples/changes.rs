@@ -56,6 +56,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     links.add_address("eth0", LOCAL_UNDERLAY.into(), 24).await?;
     let node = NodeNet::open(NetConfig {
         run_dir: dir.join("run"),
+        state_dir: dir.join("run"),
         data_path_address: LOCAL_UNDERLAY.into(),
         vxlan_port: VXLAN_PORT,
         tunnel_command: vec![],

@@ -87,6 +87,8 @@ pub struct NetConfig {
     /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is
     /// cleared on reboot.
     pub run_dir: PathBuf,
+    /// Directory for the records that outlive a reboot. Must exist while the node is in a cluster.
+    pub state_dir: PathBuf,
     /// This node's local address for container traffic. A loopback address if the node is not in a
     /// cluster.
     pub data_path_address: IpAddr,

@@ -1,6 +1,7 @@
 //! State that survives a daemon crash: one small file per network and sandbox, stored in the run
 //! directory next to the namespace pins. A reboot removes the records together with the resources
-//! that they describe.
+//! that they describe. Only the *durable* records, which describe no kernel resource, are stored in
+//! the state directory.
 //!
 //! Methods named `save_*` fail if the file cannot be written, and are used before a resource is
 //! created. Methods named `update_*` succeed regardless, and the write is retried later.
@@ -37,6 +38,9 @@ const INGRESS_KIND: &str = "ingress";
 const TUNNEL_KIND: &str = "tunnel";
 const NODES_KIND: &str = "nodes";
 const HOST_KIND: &str = "host";
+
+/// Durable copy of the ports of the routing mesh.
+const PORTS_FILE: &str = "published-ports.json";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +187,8 @@ pub(crate) struct IngressRecord {
 #[derive(Clone)]
 pub(crate) struct RecordStore {
     dir: PathBuf,
+    /// Directory of the durable records.
+    state_dir: PathBuf,
     /// Contents of files that could not be written yet.
     pending_writes: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
 }
@@ -235,13 +241,13 @@ impl NetworkRecord {
 }
 
 impl RecordStore {
-    pub async fn open(run_dir: &Path) -> Result<Self> {
+    pub async fn open(run_dir: &Path, state_dir: &Path) -> Result<Self> {
         let dir = run_dir.join("net");
         for part in [NETWORK_KIND, SANDBOX_KIND, "state"] {
             let dir = dir.join(part);
             fs::create_dir_all(&dir).await.context(|| format!("create {}", dir.display()))?;
         }
-        Ok(Self { dir, pending_writes: Arc::default() })
+        Ok(Self { dir, state_dir: state_dir.to_owned(), pending_writes: Arc::default() })
     }
 
     pub fn network_pin(&self, id: &str) -> PathBuf {
@@ -280,8 +286,35 @@ impl RecordStore {
         self.load_all(SANDBOX_KIND).await
     }
 
-    pub async fn load_ingress(&self) -> Result<Vec<IngressRecord>> {
-        Ok(load(&self.record_path(INGRESS_KIND, "claims")).await?.unwrap_or_default())
+    /// Loads the ports of the routing mesh. Returns `None` if they have not changed since the host
+    /// booted.
+    pub async fn load_ingress(&self) -> Result<Option<Vec<IngressRecord>>> {
+        load(&self.record_path(INGRESS_KIND, "claims")).await
+    }
+
+    /// Loads the ports of the routing mesh as they were before the host rebooted.
+    pub async fn load_ingress_of_last_boot(&self) -> Vec<IngressRecord> {
+        self.load_durable(PORTS_FILE).await
+    }
+
+    /// Loads a durable record. A damaged one counts as empty, because no reboot would remove it and
+    /// the node would never have a network again.
+    async fn load_durable<T: DeserializeOwned>(&self, name: &str) -> Vec<T> {
+        match load(&self.state_dir.join(name)).await {
+            Ok(entries) => entries.unwrap_or_default(),
+            Err(error) => {
+                tracing::warn!(%error, "ignoring damaged network record");
+                Vec::new()
+            }
+        }
+    }
+
+    async fn update_durable<T: Serialize + Sync>(&self, name: &str, entries: &[T]) -> Result<()> {
+        let path = self.state_dir.join(name);
+        if entries.is_empty() {
+            return self.delete_record(path).await;
+        }
+        self.update(path, &entries).await
     }
 
     /// Loads the data-path addresses of the other nodes.
@@ -320,7 +353,7 @@ impl RecordStore {
     }
 
     pub async fn save_network(&self, record: &NetworkRecord) -> Result<()> {
-        save(&self.record_path(NETWORK_KIND, &record.id), record).await
+        self.save(&self.record_path(NETWORK_KIND, &record.id), record).await
     }
 
     /// Updates the record of an existing network.
@@ -329,11 +362,12 @@ impl RecordStore {
     }
 
     pub async fn save_sandbox(&self, record: &SandboxRecord) -> Result<()> {
-        save(&self.record_path(SANDBOX_KIND, &record.id), record).await
+        self.save(&self.record_path(SANDBOX_KIND, &record.id), record).await
     }
 
     pub async fn update_ingress(&self, ports: &[IngressRecord]) -> Result<()> {
-        self.update(self.record_path(INGRESS_KIND, "claims"), &ports).await
+        self.update(self.record_path(INGRESS_KIND, "claims"), &ports).await?;
+        self.update_durable(PORTS_FILE, ports).await
     }
 
     pub async fn delete_network(&self, id: &str) -> Result<()> {
@@ -354,7 +388,7 @@ impl RecordStore {
     pub async fn write_pending(&self) {
         let mut pending = self.pending_writes.lock().await;
         while let Some((path, bytes)) = pending.first_key_value() {
-            if write(path, bytes.clone()).await.is_err() {
+            if self.write(path, bytes.clone()).await.is_err() {
                 return;
             }
             pending.pop_first();
@@ -370,7 +404,7 @@ impl RecordStore {
 
         let mut pending = self.pending_writes.lock().await;
         pending.remove(&path);
-        if let Err(error) = write(&path, bytes.clone()).await {
+        if let Err(error) = self.write(&path, bytes.clone()).await {
             tracing::warn!(%error, "failed to write network record; will retry");
             pending.insert(path, bytes);
         }
@@ -379,6 +413,24 @@ impl RecordStore {
 
     pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
         remove_if_exists(&self.record_path(SANDBOX_KIND, id)).await
+    }
+
+    async fn save(&self, path: &Path, value: &impl Serialize) -> Result<()> {
+        self.write(path, encode(path, value)?).await
+    }
+
+    /// Writes a file that only root can read, because some records contain keys.
+    async fn write(&self, path: &Path, bytes: Zeroizing<Vec<u8>>) -> Result<()> {
+        let file = path.to_owned();
+        let is_durable = !path.starts_with(&self.dir);
+        let write = move || {
+            if is_durable {
+                swarm_disk::write_atomic(&file, 0o600, &bytes).map(drop)
+            } else {
+                swarm_disk::write_atomic_nosync(&file, 0o600, &bytes)
+            }
+        };
+        spawn_blocking(write).await?.context(|| format!("write {}", path.display()))
     }
 
     fn record_path(&self, kind: &str, id: &str) -> PathBuf {
@@ -410,21 +462,9 @@ async fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     }
 }
 
-async fn save(path: &Path, value: &impl Serialize) -> Result<()> {
-    write(path, encode(path, value)?).await
-}
-
 fn encode(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>> {
     let bytes = serde_json::to_vec(value).map_err(io::Error::from);
     bytes.map(Zeroizing::new).context(|| format!("write {}", path.display()))
-}
-
-/// Writes a file that only root can read, because some records contain keys.
-async fn write(path: &Path, bytes: Zeroizing<Vec<u8>>) -> Result<()> {
-    let file = path.to_owned();
-    let result =
-        spawn_blocking(move || swarm_disk::write_atomic_nosync(&file, 0o600, &bytes)).await?;
-    result.context(|| format!("write {}", path.display()))
 }
 
 async fn remove_if_exists(path: &Path) -> Result<()> {

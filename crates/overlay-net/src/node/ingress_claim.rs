@@ -11,6 +11,16 @@ use crate::port_owner::{PortClaim, PortHolder, PortOwner};
 
 /// Time for which a released port is kept for its earlier owner, which may be restarting.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
+/// The same after a reboot. It exceeds the 90 seconds that systemd gives a unit to start.
+const BOOT_GRACE: Duration = Duration::from_secs(120);
+
+/// The event between the recording of a claim and its restoration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interruption {
+    DaemonRestart,
+    /// The earlier owners have stopped too, and may start after the daemon.
+    Reboot,
+}
 
 #[derive(Debug)]
 pub(super) struct IngressClaim {
@@ -26,6 +36,15 @@ pub(super) struct IngressClaim {
 struct EarlierOwner {
     owner: PortOwner,
     absent_since: Option<Instant>,
+    /// Time for which the owner may be absent.
+    grace: Duration,
+}
+
+impl EarlierOwner {
+    fn new(owner: PortOwner) -> Self {
+        let grace = if owner.holder.may_return() { RESTART_GRACE } else { Duration::ZERO };
+        Self { owner, absent_since: None, grace }
+    }
 }
 
 impl IngressClaim {
@@ -34,8 +53,11 @@ impl IngressClaim {
     }
 
     /// Restores a claim with the earlier owners that a previous daemon has recorded.
-    pub fn restore(claim: PortClaim, owners: Vec<PortOwner>) -> Self {
-        let earlier = owners.into_iter().map(|owner| EarlierOwner { owner, absent_since: None });
+    pub fn restore(claim: PortClaim, owners: Vec<PortOwner>, interruption: Interruption) -> Self {
+        let earlier = owners.into_iter().map(|owner| match interruption {
+            Interruption::DaemonRestart => EarlierOwner::new(owner),
+            Interruption::Reboot => EarlierOwner { grace: BOOT_GRACE, ..EarlierOwner::new(owner) },
+        });
         Self { claim, earlier: earlier.collect(), is_reviewed: true, reservation: None }
     }
 
@@ -64,17 +86,17 @@ impl IngressClaim {
 
         self.earlier.retain_mut(|earlier| {
             if let Some(owner) = present.iter().find(|owner| owner.claim == earlier.owner.claim) {
-                *earlier = EarlierOwner { owner: owner.clone(), absent_since: None };
+                *earlier = EarlierOwner::new(owner.clone());
                 return true;
             }
             let absence = now - *earlier.absent_since.get_or_insert(now);
-            earlier.owner.holder.may_return() && absence < RESTART_GRACE
+            absence < earlier.grace
         });
 
         for owner in present {
             let is_known = self.earlier_owners().any(|known| known.claim == owner.claim);
             if accepts_owners && !is_known {
-                self.earlier.push(EarlierOwner { owner: owner.clone(), absent_since: None });
+                self.earlier.push(EarlierOwner::new(owner.clone()));
             }
         }
     }
@@ -83,7 +105,7 @@ impl IngressClaim {
     /// listed. Docker reserves its ports in this way if its userland proxy is disabled.
     pub fn yield_to_unlisted_socket(&mut self) {
         let owner = PortOwner { claim: self.claim, holder: PortHolder::Process(None) };
-        self.earlier.push(EarlierOwner { owner, absent_since: None });
+        self.earlier.push(EarlierOwner::new(owner));
     }
 }
 
@@ -133,8 +155,20 @@ mod tests {
     }
 
     #[test]
+    fn earlier_owner_has_two_minutes_to_start_after_a_reboot() {
+        let start = Instant::now();
+        let owners = vec![process("0.0.0.0/0")];
+        let mut port = IngressClaim::restore(claim("0.0.0.0/0"), owners, Interruption::Reboot);
+
+        for (seconds, is_served) in [(0, false), (119, false), (120, true)] {
+            port.review(&[], start + Duration::from_secs(seconds));
+            assert_eq!(port.is_served(), is_served, "after {seconds} s");
+        }
+    }
+
+    #[test]
     fn process_that_binds_while_the_daemon_is_down_is_a_later_claim() {
-        let mut port = IngressClaim::restore(claim("0.0.0.0/0"), Vec::new());
+        let mut port = IngressClaim::restore(claim("0.0.0.0/0"), Vec::new(), Interruption::DaemonRestart);
         port.review(&[process("0.0.0.0/0")], Instant::now());
         assert!(port.is_served());
     }

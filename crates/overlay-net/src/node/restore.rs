@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 use super::forwarding::Forwarding;
-use super::ingress_claim::IngressClaim;
+use super::ingress_claim::{IngressClaim, Interruption};
 use super::listeners::SocketHolders;
 use super::namespace::NamespaceFactory;
 use super::port_reservation::{AddressCheck, Reservation, reserve};
@@ -41,11 +41,16 @@ impl NodeNet {
         let links = Links::open(&host_ns).await?;
         rps::enable_global_rfs(&host_ns).await?;
 
-        let records = RecordStore::open(&config.run_dir).await?;
+        let records = RecordStore::open(&config.run_dir, &config.state_dir).await?;
         let mut ingress_ports = Vec::new();
         let mut ingress_claims = BTreeMap::new();
-        for IngressRecord { port, earlier } in records.load_ingress().await? {
-            ingress_claims.insert(port.claim(), IngressClaim::restore(port.claim(), earlier));
+        let (ingress, interruption) = match records.load_ingress().await? {
+            Some(ingress) => (ingress, Interruption::DaemonRestart),
+            None => (records.load_ingress_of_last_boot().await, Interruption::Reboot),
+        };
+        for IngressRecord { port, earlier } in ingress {
+            let claim = IngressClaim::restore(port.claim(), earlier, interruption);
+            ingress_claims.insert(port.claim(), claim);
             ingress_ports.push(port);
         }
 

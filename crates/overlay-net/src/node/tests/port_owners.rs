@@ -4,12 +4,17 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 
 use super::harness::*;
-use crate::node::NodeNet;
+use crate::node::{NetConfig, NodeNet};
 use crate::table::{Attachment, HostPort, IngressPort, Protocol};
 
 /// Returns a host with a network, and an ingress network whose task responds with `service`.
 async fn host_with_service() -> TestCluster {
     let cluster = TestCluster::new(1).await;
+    start_service(&cluster).await;
+    cluster
+}
+
+async fn start_service(cluster: &TestCluster) {
     cluster.apply(1, &[], |_| {}).await;
     cluster
         .apply(9, &[], |table| {
@@ -18,7 +23,6 @@ async fn host_with_service() -> TestCluster {
         })
         .await;
     serve_tcp(&cluster.create_container(0, 9, 12, vec![]).await, 80, "service").await;
-    cluster
 }
 
 fn port_on(addresses: &str, published: u16) -> IngressPort {
@@ -102,4 +106,27 @@ async fn service_port_rejects_later_claims_only_on_its_addresses() {
 
     let loopback = HostPort { host_ip: Some(Ipv4Addr::LOCALHOST.into()), ..everywhere };
     host.net.create_sandbox("c10", attachments, vec![loopback]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn order_of_owners_outlives_a_reboot() {
+    let ports = vec![port_on("0.0.0.0/0", 7000), port_on("0.0.0.0/0", 7001)];
+    let before = host_with_service().await;
+    serve_tcp(&before.hosts[0].ns, 7000, "earlier").await;
+    before.hosts[0].net.set_ingress(ports.clone()).await.unwrap();
+
+    // The rebooted host has only the state directory. A process binds the service's port before the
+    // daemon starts, and the earlier owner of the other port starts last.
+    let mut cluster = TestCluster::new(1).await;
+    serve_tcp(&cluster.hosts[0].ns, 7001, "later").await;
+    let state_dir = before.hosts[0].config.state_dir.clone();
+    let config = NetConfig { state_dir, ..cluster.hosts[0].config.clone() };
+    cluster.hosts[0].net = NodeNet::open(config).await.unwrap();
+    start_service(&cluster).await;
+    cluster.hosts[0].net.set_ingress(ports).await.unwrap();
+    serve_tcp(&cluster.hosts[0].ns, 7000, "earlier").await;
+
+    assert_eq!(responder(&cluster, underlay_address(0), 7000).await, "earlier");
+    assert_eq!(responder(&cluster, underlay_address(0), 7001).await, "service");
 }
