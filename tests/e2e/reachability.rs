@@ -1,6 +1,6 @@
 //! Workers that accept no connections, and joins that fail halfway.
 
-use support::{Cluster, eventually};
+use support::{Cluster, eventually, get};
 
 /// Both workers have the same private address, behind different routers.
 #[test]
@@ -10,6 +10,9 @@ fn workers_behind_nat_can_be_managed_and_exchange_volumes() {
     let run = |line: &str| cluster.shell("m2", line).ok();
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().display();
+
+    let error = cluster.ctl("m2", &["node", "promote", "w1"]).failure();
+    assert!(error.contains("cannot promote node w1") && error.contains("--advertise-addr"), "{error}");
 
     run("swarmctl node update --availability pause m1");
     run("swarmctl node update --availability pause m2");
@@ -58,4 +61,29 @@ fn failed_join_leaves_no_node_and_does_not_consume_its_token() {
     cluster.run_on_host("m2", &format!("umount {dir}")).ok();
     cluster.ctl("m2", &join).ok();
     assert_eq!(hostnames(), "m1\nm2");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn manager_behind_nat_needs_no_flag_but_a_second_one_is_told_to_set_it() {
+    let sites = ["--no-cluster", "--site=m1:nat", "--site=m2:nat", "--site=w1:symmetric"];
+    let cluster = Cluster::with_network(2, 1, &sites);
+    cluster.ctl("m1", &["init"]).ok();
+    let join = |role: &str| {
+        let token = cluster.ctl("m1", &["join-token", "-q", "--single-use", role]).ok();
+        format!("swarmctl join --token {token} {}", cluster.address("m1"))
+    };
+    cluster.shell("w1", &join("worker")).ok();
+
+    let join_manager = join("manager");
+    let error = cluster.shell("m2", &join_manager).failure();
+    assert!(error.contains("must accept connections") && error.contains("--advertise-addr"), "{error}");
+    assert_eq!(cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
+
+    cluster.shell("m2", &format!("{join_manager} --advertise-addr {}", cluster.address("m2"))).ok();
+    cluster.create_web("web", "--publish 8080:80 --constraint node.role==worker");
+    for node in ["m1", "m2"] {
+        eventually("the manager reaches the task", || get(&cluster.address(node), 8080));
+    }
+    cluster.ctl("m2", &["exec", "web", "true"]).ok();
 }

@@ -6,6 +6,7 @@ pub mod address_book;
 mod peer_exit;
 pub mod peers;
 pub mod quorum;
+pub mod reachability;
 pub mod replica_read;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_access::managers::quorum::desired_workers;
 use swarm_access::managers::quorum::{check_removal, describe_removal};
+use swarm_access::managers::reachability::check_reachable;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::time::timestamp;
@@ -60,7 +61,7 @@ fn with_manager_status(mut node: Node, statuses: &Statuses) -> Node {
 }
 
 /// Replaces the node's spec. Fails if a demotion would cost the quorum or the last manager, or if a
-/// promoted node runs an older release.
+/// promoted node runs an older release or accepts no connections.
 pub async fn update(
     context: &ControlContext,
     request: UpdateNodeRequest,
@@ -69,7 +70,10 @@ pub async fn update(
         request.spec.ok_or_else(|| ApiError::Invalid("node spec must be provided".into()))?;
 
     // Wait for the read barrier before reading the Raft membership.
-    context.view().await?;
+    let view = context.view().await?;
+    if spec.desired_role() == NodeRole::Manager {
+        check_accepts_connections(context, view.resolve::<Node>(&request.node_id)?).await?;
+    }
     let members = context.managers.members();
 
     let node: Node = context
@@ -106,6 +110,19 @@ pub async fn update(
 
     let node = with_manager_status(node, &context.manager_statuses());
     Ok(UpdateNodeResponse { node: Some(node) })
+}
+
+/// Rejects promotion of a worker that accepts no connections. A node that is down cannot be checked,
+/// and may be promoted as in Docker.
+async fn check_accepts_connections(context: &ControlContext, node: &Node) -> Result<(), ApiError> {
+    let is_worker = node.role() == NodeRole::Worker && node.desired_role() == NodeRole::Worker;
+    match (&context.credentials, &node.description) {
+        (Some(credentials), Some(description)) if is_worker && node.is_ready() => {
+            let result = check_reachable(credentials, node.id(), &description.listen_addr).await;
+            result.map_err(|error| error.at(&format!("cannot promote node {}", node.hostname())))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects promotion of a node running an older release, which would drop unknown fields as a

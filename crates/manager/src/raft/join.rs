@@ -226,7 +226,8 @@ impl Joiner {
         raft_id: u64,
     ) -> Result<RaftJoinResponse, PeerCallError> {
         let channel = self.announcer.credentials.manager_channel(remote)?;
-        let request = RaftJoinRequest { addr: self.announcer.advertise_addr.clone(), raft_id };
+        let addr = self.announcer.advertise_addr.clone();
+        let request = RaftJoinRequest { addr, raft_id, check_only: false };
         call_peer(JOIN_TIMEOUT, RaftMembershipClient::new(channel).join(request)).await
     }
 }

@@ -3,12 +3,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use futures::{StreamExt, stream};
 use swarm_api::NodeAvailability;
-use swarm_ca::{CaError, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
+use swarm_ca::{CaError, Connection, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
 use swarm_rpc::node_ca_client::NodeCaClient;
+use swarm_rpc::raft_membership_client::RaftMembershipClient;
 use swarm_rpc::{
-    CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest,
+    CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest, RaftJoinRequest,
 };
+use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -22,6 +25,8 @@ const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay between rounds of requests to all managers.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Maximum number of concurrent handshakes while the leader checks this node's address.
+const MAX_HANDSHAKES: usize = 16;
 
 /// Result of enrolling a node.
 pub struct Enrollment {
@@ -81,6 +86,44 @@ pub async fn enroll(
         .map_err(internal_error)?
         .with_received_at(SystemTime::now());
     Ok(Enrollment { identity, manager_addr, data_path_port })
+}
+
+/// Has the leader connect to `advertise_addr`, which must lead to `listener`. A new manager calls
+/// this before it registers, because its join can be canceled only until then.
+///
+/// Fails only if the leader reports that it cannot connect. Without an answer, the join continues,
+/// and retries until it reaches a leader.
+pub async fn check_advertised_address(
+    identity: &Identity,
+    manager_addr: &str,
+    advertise_addr: &str,
+    listener: TcpListener,
+) -> Result<(), Status> {
+    let credentials = Credentials::new(identity.clone());
+    let channel = credentials.manager_channel(manager_addr).map_err(internal_error)?;
+    let mut client = RaftMembershipClient::new(channel);
+    let request = RaftJoinRequest { addr: advertise_addr.to_owned(), raft_id: 0, check_only: true };
+
+    tokio::select! {
+        response = timeout(ISSUE_TIMEOUT, client.join(request)) => match response {
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                Err(Status::failed_precondition(status.message()))
+            }
+            _ => Ok(()),
+        },
+        () = answer_handshakes(&listener, &credentials) => Ok(()),
+    }
+}
+
+/// Proves this node's identity to each client, and closes the connection. Returns if the listener
+/// fails.
+async fn answer_handshakes(listener: &TcpListener, credentials: &Credentials) {
+    let clients = stream::unfold((), move |()| async move {
+        let (tcp, _) = listener.accept().await.ok()?;
+        Some((tcp, ()))
+    });
+    let answer = move |tcp| async move { drop(Connection::accept(credentials, tcp).await) };
+    clients.for_each_concurrent(MAX_HANDSHAKES, answer).await;
 }
 
 /// Removes the node of a join that has failed with `error` from the cluster, where it would keep

@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::address;
 use crate::address::host::{HostAddresses, lookup_all};
 use crate::host::{Host, NO_CLUSTER};
-use crate::membership::enrollment::{self, Enrollment, enroll, with_default_port};
+use crate::membership::enrollment::{self, Enrollment, check_advertised_address, enroll, with_default_port};
 use crate::membership::member::bind_cluster_port;
 use crate::membership::{Member, Membership};
 use crate::recover::force;
@@ -132,10 +132,20 @@ impl Membership {
 
         // Check the address before contacting a manager, so that a bind failure does not leave a
         // stale node in the cluster.
-        drop(bind_cluster_port(&settings).await.map_err(failed_precondition)?);
+        let listener = bind_cluster_port(&settings).await.map_err(failed_precondition)?;
 
         let enrollment = enroll(&self.host, &request, &token).await?;
         let Enrollment { identity, manager_addr, data_path_port } = enrollment;
+        if identity.role == NodeRole::Manager {
+            let addr = &settings.advertise_addr;
+            let check = check_advertised_address(&identity, &manager_addr, addr, listener).await;
+            if let Err(error) = check {
+                return Err(enrollment::cancel(identity, &[manager_addr], error).await);
+            }
+        } else {
+            drop(listener);
+        }
+
         settings.join_addrs = vec![manager_addr.clone()];
         settings.managers = vec![manager_addr];
         settings.data_path_port = data_path_port;

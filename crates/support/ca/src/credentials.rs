@@ -181,6 +181,26 @@ impl Credentials {
         self.channel_with_server_name(addr, node_id)
     }
 
+    /// Verifies that node `node_id` accepts connections at exactly `addr` (`host:port`). Takes at
+    /// most six seconds.
+    pub async fn probe(&self, addr: &str, node_id: &str) -> Result<(), CaError> {
+        let name = ServerName::try_from(node_id.to_owned())
+            .map_err(|e| CaError::malformed("server name", e))?;
+
+        let mut result = dial::connect(addr, name.clone(), self.client_tls()?, None).await;
+        // One timeout can be caused by lost packets or a busy host.
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+            result = dial::connect(addr, name, self.client_tls()?, None).await;
+        }
+
+        match result {
+            Ok(_) => Ok(()),
+            Err(error) => {
+                Err(CaError::Unreachable { addr: addr.to_owned(), reason: error.to_string() })
+            }
+        }
+    }
+
     /// Sets the fallback of all peer channels, until the registration is dropped.
     pub fn register_fallback(&self, fallback: Arc<dyn Fallback>) -> FallbackRegistration {
         *self.fallback.lock() = Some(fallback);

@@ -5,7 +5,9 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_access::managers::quorum::check_removal;
 use swarm_access::managers::quorum::desired_workers;
+use swarm_access::managers::reachability::check_reachable;
 use swarm_api::id::{Id, IdBuf};
+use swarm_ca::Credentials;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Member, Store};
 use swarm_rpc::prelude::*;
@@ -17,13 +19,14 @@ use super::{apply_role, store_manager_addresses};
 pub struct MembershipService {
     store: Store,
     managers: Managers,
+    credentials: Credentials,
     clock: Clock,
 }
 
 impl MembershipService {
     /// Creates a service that manages the membership of `managers`.
-    pub fn new(store: Store, managers: Managers, clock: Clock) -> Self {
-        Self { store, managers, clock }
+    pub fn new(store: Store, managers: Managers, credentials: Credentials, clock: Clock) -> Self {
+        Self { store, managers, credentials, clock }
     }
 
     async fn join(
@@ -41,6 +44,11 @@ impl MembershipService {
             return Err(ApiError::Denied(format!(
                 "node {node_id} is not a manager of this swarm: promote it first"
             )));
+        }
+
+        if request.check_only {
+            check_reachable(&self.credentials, node_id, &request.addr).await?;
+            return Ok(RaftJoinResponse::default());
         }
 
         if request.raft_id == 0 || request.addr.is_empty() {

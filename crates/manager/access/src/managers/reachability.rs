@@ -1,0 +1,29 @@
+//! Verifies that a node accepts connections before it becomes a manager. Managers connect to each
+//! other directly, so one that accepts none could neither join the Raft group nor be managed.
+
+use swarm_api::Node;
+use swarm_api::firewall::open_port_hint;
+use swarm_api::id::Id;
+use swarm_ca::Credentials;
+
+use crate::error::ApiError;
+
+/// Returns [`ApiError::Conflict`] with the remedy unless the node responds at `addr` (`host:port`).
+pub async fn check_reachable(
+    credentials: &Credentials,
+    node_id: &Id<Node>,
+    addr: &str,
+) -> Result<(), ApiError> {
+    let Some(port) = addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok()) else {
+        return Err(ApiError::Invalid(format!("invalid address {addr:?}: expected ADDRESS:PORT")));
+    };
+
+    credentials.probe(addr, node_id.as_str()).await.map_err(|error| {
+        ApiError::Conflict(format!(
+            "a manager must accept connections at its advertised address, but the leader {error}: \
+             set --advertise-addr on the node to an address that the other managers reach, such as \
+             its public one. If it has a firewall, open the port there with {}",
+            open_port_hint(port)
+        ))
+    })
+}
