@@ -34,6 +34,7 @@ use crate::machine::LocalMachine;
 use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::drain::DrainWaiter;
 use crate::networks::{Networks, NetworksConfig};
+use crate::sites::Sites;
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
@@ -207,6 +208,7 @@ impl Agent {
         actors.spawn("attachments", config.attachments.clone().run(cancel.child_token()));
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", path_monitor.clone().run(cancel.child_token()));
+        actors.spawn_sites(&config, &doctor, &cancel);
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
@@ -421,6 +423,16 @@ impl ActorSupervisor<'_> {
 
         let session = doctor.session.clone();
         self.spawn("wake requests", proxy.forward_wake_requests(session, cancel.child_token()));
+    }
+
+    fn spawn_sites(&self, config: &AgentConfig, doctor: &Doctor, cancel: &CancellationToken) {
+        let sites = Sites {
+            net: config.net.clone(),
+            credentials: config.credentials.clone(),
+            assignments: doctor.assignments.clone(),
+            session: doctor.session.clone(),
+        };
+        self.spawn("sites", sites.run(cancel.child_token()));
     }
 
     /// Spawns `actor`, and a second task that publishes a fatal error if the actor panics.

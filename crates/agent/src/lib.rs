@@ -5,6 +5,7 @@
 //!   assignments.
 //! - [`tasks`]: one actor per task, which drives its container and reports its status.
 //! - [`networks`]: reconciles the node's networks and DNS records with the assignments.
+//! - `sites`: verifies the local addresses of peers behind NAT.
 //! - [`http_proxy`]: runs and configures `swarmd-proxy`.
 //! - [`attachments`]: standalone containers attached to cluster networks.
 //! - [`images`]: image transfer from other nodes and registries.
@@ -34,6 +35,7 @@ pub mod networks;
 mod peer_service;
 pub mod session;
 pub mod session_state;
+mod sites;
 pub mod tasks;
 pub mod usage;
 pub mod volumes;

@@ -66,7 +66,7 @@ pub use link_options::{
 pub use node::{
     DueRepairs, NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes,
 };
-pub use node::{PortConflict, PortReport, RelayedPort};
+pub use node::{PeerClaim, PortConflict, PortReport, RelayedPort};
 pub use port_owner::{PortClaim, PortHolder, PortOwner};
 pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};

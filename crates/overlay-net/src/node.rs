@@ -12,7 +12,7 @@
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `forwarding`: IP forwarding in the host namespace.
 //! - `sockets`: sockets inside container namespaces.
-//! - `mesh`: peer nodes and encrypted networks.
+//! - `mesh`: peer nodes and encrypted networks; `peer_claims`: the addresses of peers behind NAT.
 //! - `host`: host configuration that networks depend on; `host_firewall`: the host's firewall.
 //! - `repair`: detects and corrects external modifications.
 
@@ -29,6 +29,7 @@ mod lan_parent;
 mod listeners;
 mod mesh;
 mod namespace;
+mod peer_claims;
 mod port_allocator;
 mod port_reservation;
 mod relays;
@@ -53,6 +54,8 @@ use self::ingress_claim::IngressClaim;
 pub use self::ingress_ports::{PortConflict, PortReport};
 use self::listeners::SocketHolders;
 use self::namespace::{NamespaceFactory, ReservedIds};
+pub use self::peer_claims::PeerClaim;
+use self::peer_claims::PeerClaims;
 use self::port_reservation::Reservation;
 pub use self::relays::RelayedPort;
 pub use self::repair::{DueRepairs, Repair};
@@ -142,6 +145,7 @@ struct State {
     ingress_claims: BTreeMap<PortClaim, IngressClaim>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,
+    peer_claims: PeerClaims,
     forwarding: Forwarding,
     /// Conntrack table of the host namespace.
     conntrack: ConntrackTable,

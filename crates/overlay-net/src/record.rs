@@ -28,6 +28,7 @@ use crate::kernel::sysctl::Family;
 use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
+use crate::node::PeerClaim;
 use crate::port_owner::PortOwner;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
@@ -41,6 +42,8 @@ const HOST_KIND: &str = "host";
 
 /// Durable copy of the ports of the routing mesh.
 const PORTS_FILE: &str = "published-ports.json";
+/// Durable record of the peers' addresses that need a confirmation.
+const PEER_CLAIMS_FILE: &str = "peer-addresses.json";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -328,6 +331,15 @@ impl RecordStore {
 
     pub async fn delete_nodes(&self) -> Result<()> {
         self.delete_record(self.record_path(NODES_KIND, "addresses")).await
+    }
+
+    /// Loads the claims of peers, each with whether it is confirmed.
+    pub async fn load_peer_claims(&self) -> Vec<(PeerClaim, bool)> {
+        self.load_durable(PEER_CLAIMS_FILE).await
+    }
+
+    pub async fn update_peer_claims(&self, claims: &[(PeerClaim, bool)]) -> Result<()> {
+        self.update_durable(PEER_CLAIMS_FILE, claims).await
     }
 
     /// Loads the families for which a daemon has enabled forwarding.

@@ -125,6 +125,7 @@ impl State {
         Some(DataPath {
             address: endpoint.ipv4(),
             nodes: self.peer_addresses.clone()?,
+            unconfirmed: self.unconfirmed_addresses(),
             unencrypted_port: endpoint.vxlan_port,
             encrypted_port: encrypted_port(endpoint.vxlan_port),
             unencrypted_vnis: unencrypted.map(|record| record.vni).collect(),

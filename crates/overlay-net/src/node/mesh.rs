@@ -54,6 +54,14 @@ impl NodeNet {
             state.peer_addresses = None;
         }
 
+        // The node may have moved to another site, so its confirmations are void.
+        let mut claims = state.peer_claims.clone();
+        claims.values_mut().for_each(|is_confirmed| *is_confirmed = false);
+        if endpoint.address.is_loopback() {
+            claims.clear();
+        }
+        self.replace_peer_claims(&mut state, claims).await?;
+
         // The next change of the mesh repeats this, but it depends on reaching a manager.
         if let Err(error) = self.inner.tunnel.set_address(address).await {
             tracing::warn!(%error, "failed to pass the new address to the tunnel process");

@@ -62,6 +62,7 @@ impl NodeNet {
             ingress_ports,
             ingress_claims,
             peer_addresses: records.load_nodes().await?,
+            peer_claims: records.load_peer_claims().await.into_iter().collect(),
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
             conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::harness::*;
 use crate::kernel::netns::NetNs;
-use crate::node::VXLAN_PORT;
+use crate::node::{NodeNet, PeerClaim, VXLAN_PORT};
 use crate::probe::spoof;
 
 const PORT: u16 = 7777;
@@ -152,4 +152,38 @@ async fn node_filter_updates_despite_write_failures() {
     cluster.hosts[1].net.repair().await;
     let contents = std::fs::read_to_string(&record).unwrap();
     assert!(contents.contains(&underlay_address(98).to_string()), "{contents}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn address_of_a_node_in_another_site_is_not_trusted() {
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(1, 20)], |_| {}).await;
+    let container = cluster.create_container(1, 1, 20, vec![]).await;
+    let listen = || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).unwrap();
+    let listener = container.run(listen).await.unwrap();
+    listener.set_read_timeout(Some(DELIVERY_TIMEOUT)).unwrap();
+    let is_accepted = async || {
+        send_spoofed(&cluster.client, underlay_address(1)).await;
+        listener.recv(&mut [0; 64]).is_ok()
+    };
+
+    // Two nodes have the client's address.
+    let host = &cluster.hosts[1];
+    let claim = |id: &str| PeerClaim { node_id: id.to_owned(), address: underlay_address(99) };
+    host.net.set_peer_claims(vec![claim("near"), claim("far")]).await.unwrap();
+    cluster.set_nodes(&[underlay_address(99)]).await;
+    assert!(!is_accepted().await, "frame from an unconfirmed address should be dropped");
+
+    host.net.confirm_peer_claim(&claim("near")).await.unwrap();
+    let restarted = NodeNet::open(host.config.clone()).await.unwrap();
+    assert_eq!(restarted.unconfirmed_peer_claims().await, [claim("far")]);
+    let start = Instant::now();
+    while !is_accepted().await {
+        assert!(start.elapsed() < TIMEOUT, "frame from a confirmed node should be accepted");
+    }
+
+    restarted.set_peer_claims(vec![claim("far")]).await.unwrap();
+    while listener.recv(&mut [0; 64]).is_ok() {}
+    assert!(!is_accepted().await, "a confirmation should end with its node");
 }

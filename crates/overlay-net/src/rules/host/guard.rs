@@ -16,6 +16,8 @@ use crate::uplink;
 
 /// Set of the other nodes' data-path addresses.
 const NODES_SET: &str = "nodes";
+/// Set of the nodes' addresses that may belong to other machines in this site.
+const UNCONFIRMED_SET: &str = "unconfirmed-nodes";
 /// Set of the VNIs of this node's unencrypted networks.
 const UNENCRYPTED_VNIS_SET: &str = "unencrypted-networks";
 
@@ -34,6 +36,8 @@ pub(crate) struct DataPath {
     pub address: Ipv4Addr,
     /// The other nodes' data-path addresses.
     pub nodes: BTreeSet<Ipv4Addr>,
+    /// Those of the addresses that may belong to other machines in this site.
+    pub unconfirmed: BTreeSet<Ipv4Addr>,
     /// UDP port for unencrypted networks.
     pub unencrypted_port: u16,
     /// UDP port for encrypted networks.
@@ -108,6 +112,8 @@ impl DataPath {
         batch.add_set(NODES_SET, IPV4_ADDR);
         batch.add_set(UNENCRYPTED_VNIS_SET, VNI);
         batch.add_elements(NODES_SET, &address_elements(&self.nodes));
+        batch.add_set(UNCONFIRMED_SET, IPV4_ADDR);
+        batch.add_elements(UNCONFIRMED_SET, &address_elements(&self.unconfirmed));
 
         // The VNI occupies the upper 24 bits of a word in the VXLAN header.
         let vnis: Vec<Element> = self
@@ -120,6 +126,7 @@ impl DataPath {
 
     fn add_rules(&self, batch: &mut Batch) {
         batch.add_rule("guard", &self.incoming_frame().load_saddr().not_in_set(NODES_SET).drop());
+        batch.add_rule("guard", &self.incoming_frame().load_saddr().in_set(UNCONFIRMED_SET).drop());
         // Reverse path check: a frame with a node's address must arrive on the link that routes to
         // that node.
         batch.add_rule("guard", &self.incoming_frame().saddr_has_no_reverse_path().drop());
@@ -143,6 +150,9 @@ impl DataPath {
         // is spoofed.
         batch.add_base_chain("output-guard", OUTPUT);
         batch.add_rule("output-guard", &self.frame_to_node().sent_by_process().drop());
+
+        let own_frame = self.frame_to_node().load_vni().in_set(UNENCRYPTED_VNIS_SET);
+        batch.add_rule("output-guard", &own_frame.load_daddr().in_set(UNCONFIRMED_SET).drop());
     }
 
     /// Matches VXLAN frames that this host receives for one of its unencrypted networks. Other
