@@ -83,9 +83,9 @@ impl Node {
         container_side
     }
 
-    /// Builds a frame for the peer, as the kernel would send it.
+    /// Builds a frame from node 1 to node 2, or from any other to node 1, as the kernel would send it.
     fn frame(&self, payload: &str) -> Vec<u8> {
-        let other = 3 - self.number;
+        let other = if self.number == 1 { 2 } else { 1 };
         let mut frame = vec![0; virtio_net::HEADER_LEN];
         frame.extend([mac(other), mac(self.number)].concat());
         frame.extend([8, 0, 0x45, 0, 0, 20 + payload.len() as u8, 0, 0, 0, 0, 64, 17, 0, 0]);
@@ -180,6 +180,44 @@ fn third_node_relays_until_it_stops() {
     drop(relay);
     local.send(&first.frame("lost")).unwrap();
     first.wait_for_paths(|paths| paths.unreachable.contains("node2"));
+}
+
+/// Fails if the device receives a frame with `payload` before it becomes idle.
+fn assert_not_received(device: &UnixDatagram, payload: &str) {
+    let mut buffer = [0; 2000];
+    while let Ok(length) = device.recv(&mut buffer) {
+        assert!(!buffer[..length].ends_with(payload.as_bytes()), "received {payload}");
+    }
+}
+
+#[test]
+fn node_with_the_endpoint_of_another_gets_none_of_its_traffic() {
+    // The third node is a member with valid keys, and is listed at the endpoint of the second.
+    let ports = free_ports::<3>();
+    let true_port = |other: u8| ports[usize::from(other) - 1];
+    let first = Node::start(1, &ports, |_| ports[1]);
+    let [victim, attacker] = [2, 3].map(|number| Node::start(number, &ports, true_port));
+    let [local, remote, stolen] = [&first, &victim, &attacker].map(|node| node.attach_device(7));
+
+    send_until_received(&attacker, (&stolen, &local), "under its own address");
+    stolen.send(&victim.frame("forged")).unwrap();
+    assert_not_received(&local, "forged");
+    send_until_received(&first, (&local, &remote), "secret");
+    assert_not_received(&stolen, "secret");
+}
+
+#[test]
+fn node_that_answers_at_the_endpoint_of_another_gets_none_of_its_traffic() {
+    // The second node is down, and its endpoint leads to the third.
+    let ports = free_ports::<3>();
+    let first = Node::start(1, &ports, |_| ports[2]);
+    let attacker = Node::start(3, &ports, |other| ports[usize::from(other) - 1]);
+    let (local, stolen) = (first.attach_device(7), attacker.attach_device(7));
+    send_until_received(&attacker, (&stolen, &local), "under its own address");
+
+    local.send(&first.frame("secret")).unwrap();
+    first.wait_for_paths(|paths| paths.unreachable.contains("node2"));
+    assert_not_received(&stolen, "secret");
 }
 
 #[test]
