@@ -105,7 +105,7 @@ fn run_chaos(release: &Release, _: u64) -> Result<()> {
 
 fn run_topologies(release: &Release, _: u64) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
-    setup::tools::install(&["iptables", "postgresql"])?;
+    setup::tools::install(&["iptables", "keepalived", "postgresql"])?;
     let driver = Compiler::Rustc.build("--bin=topologies")?.join("topologies");
 
     process::run(Command::new(driver).env("SWARM_BIN_DIR", &release.package()?.bin_dir))

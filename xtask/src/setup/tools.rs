@@ -21,8 +21,8 @@ use super::{Package, install_missing};
 use crate::workspace;
 
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
-/// Docker Engine 28 is only in Debian testing, which will drop it. The proxies serve a benchmark.
-pub const QUALIFICATION_ONLY: [&str; 2] = ["docker-engine", "proxy-peers"];
+/// Docker Engine 28 is only in Debian testing, which will drop it. The others serve comparisons.
+pub const QUALIFICATION_ONLY: [&str; 3] = ["docker-engine", "keepalived", "proxy-peers"];
 
 const TOOLS: &[Tool] = &[
     system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),
@@ -99,6 +99,7 @@ const TOOLS: &[Tool] = &[
         &[Debian("forky", &["docker.io=28.5.2+*"]), Debian("bookworm", &["containerd", "runc"])],
     ),
     files("grype", &[Conda(&["grype=0.110.0=0"])], &[("bin/grype", "grype")]),
+    tree("keepalived", &[Debian("bookworm", KEEPALIVED_PACKAGES)]),
     tree("knot", &[Debian("bookworm", KNOT_PACKAGES)]),
     files("lychee", &[Conda(&["lychee=0.23.0=0"])], &[("bin/lychee", "lychee")]),
     files("mdbook", &[Conda(&["mdbook=0.5.2=0"])], &[("bin/mdbook", "mdbook")]),
@@ -154,6 +155,9 @@ const NODE_PACKAGES: &[&str] = &[
     "openssl=3.6.5=0",
     "zstd=1.5.7=7",
 ];
+
+/// keepalived, and those of its libraries that a minimal system lacks.
+const KEEPALIVED_PACKAGES: &[&str] = &["keepalived", "libglib2.0-0", "libmnl0", "libnftnl11", "libnl-3-200", "libnl-genl-3-200", "libnsl2", "libpci3", "libperl5.36", "libsensors5", "libsnmp40", "libwrap0"];
 
 /// The name server Knot, with the libraries that a minimal system lacks.
 const KNOT_PACKAGES: &[&str] = &[
