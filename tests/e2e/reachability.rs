@@ -12,7 +12,10 @@ fn workers_behind_nat_can_be_managed_and_exchange_volumes() {
     let dir = dir.path().display();
 
     let error = cluster.ctl("m2", &["node", "promote", "w1"]).failure();
-    assert!(error.contains("cannot promote node w1") && error.contains("--advertise-addr"), "{error}");
+    assert!(
+        error.contains("cannot promote node w1") && error.contains("--advertise-addr"),
+        "{error}"
+    );
 
     run("swarmctl node update --availability pause m1");
     run("swarmctl node update --availability pause m2");
@@ -65,7 +68,7 @@ fn failed_join_leaves_no_node_and_does_not_consume_its_token() {
 
 #[test]
 #[ignore = "needs root"]
-fn manager_behind_nat_needs_no_flag_but_a_second_one_is_told_to_set_it() {
+fn manager_behind_nat_needs_an_advertised_address_only_if_it_joins() {
     let sites = ["--no-cluster", "--site=m1:nat", "--site=m2:nat", "--site=w1:symmetric"];
     let cluster = Cluster::with_network(2, 1, &sites);
     cluster.ctl("m1", &["init"]).ok();
@@ -77,7 +80,10 @@ fn manager_behind_nat_needs_no_flag_but_a_second_one_is_told_to_set_it() {
 
     let join_manager = join("manager");
     let error = cluster.shell("m2", &join_manager).failure();
-    assert!(error.contains("must accept connections") && error.contains("--advertise-addr"), "{error}");
+    assert!(
+        error.contains("must accept connections") && error.contains("--advertise-addr"),
+        "{error}"
+    );
     assert_eq!(cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
 
     cluster.shell("m2", &format!("{join_manager} --advertise-addr {}", cluster.address("m2"))).ok();

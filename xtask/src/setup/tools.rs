@@ -157,7 +157,20 @@ const NODE_PACKAGES: &[&str] = &[
 ];
 
 /// keepalived, and those of its libraries that a minimal system lacks.
-const KEEPALIVED_PACKAGES: &[&str] = &["keepalived", "libglib2.0-0", "libmnl0", "libnftnl11", "libnl-3-200", "libnl-genl-3-200", "libnsl2", "libpci3", "libperl5.36", "libsensors5", "libsnmp40", "libwrap0"];
+const KEEPALIVED_PACKAGES: &[&str] = &[
+    "keepalived",
+    "libglib2.0-0",
+    "libmnl0",
+    "libnftnl11",
+    "libnl-3-200",
+    "libnl-genl-3-200",
+    "libnsl2",
+    "libpci3",
+    "libperl5.36",
+    "libsensors5",
+    "libsnmp40",
+    "libwrap0",
+];
 
 /// The name server Knot, with the libraries that a minimal system lacks.
 const KNOT_PACKAGES: &[&str] = &[

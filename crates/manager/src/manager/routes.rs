@@ -77,7 +77,12 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let leader_state = &inner.leader_state;
 
     let control = Arc::new(Control::from(inner.features.core().context.clone()));
-    let membership = MembershipService::new(store.clone(), managers.clone(), inner.credentials.clone(), clock.clone());
+    let membership = MembershipService::new(
+        store.clone(),
+        managers.clone(),
+        inner.credentials.clone(),
+        clock.clone(),
+    );
     let audit = AuditService {
         store: store.clone(),
         managers: managers.clone(),

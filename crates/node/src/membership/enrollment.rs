@@ -5,11 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, stream};
 use swarm_api::NodeAvailability;
-use swarm_ca::{CaError, Connection, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr};
+use swarm_ca::{
+    CaError, Connection, Credentials, Identity, JoinToken, anonymous_channel, fetch_root, new_csr,
+};
 use swarm_rpc::node_ca_client::NodeCaClient;
 use swarm_rpc::raft_membership_client::RaftMembershipClient;
 use swarm_rpc::{
-    CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest, RaftJoinRequest,
+    CancelJoinRequest, ErrorReason, IssueCertificateRequest, IssueCertificateResponse, JoinRequest,
+    RaftJoinRequest,
 };
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};

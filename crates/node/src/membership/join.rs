@@ -15,7 +15,9 @@ use tonic::Status;
 use crate::address;
 use crate::address::host::{HostAddresses, lookup_all};
 use crate::host::{Host, NO_CLUSTER};
-use crate::membership::enrollment::{self, Enrollment, check_advertised_address, enroll, with_default_port};
+use crate::membership::enrollment::{
+    self, Enrollment, check_advertised_address, enroll, with_default_port,
+};
 use crate::membership::member::bind_cluster_port;
 use crate::membership::{Member, Membership};
 use crate::recover::force;

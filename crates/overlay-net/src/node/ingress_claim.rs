@@ -168,7 +168,8 @@ mod tests {
 
     #[test]
     fn process_that_binds_while_the_daemon_is_down_is_a_later_claim() {
-        let mut port = IngressClaim::restore(claim("0.0.0.0/0"), Vec::new(), Interruption::DaemonRestart);
+        let mut port =
+            IngressClaim::restore(claim("0.0.0.0/0"), Vec::new(), Interruption::DaemonRestart);
         port.review(&[process("0.0.0.0/0")], Instant::now());
         assert!(port.is_served());
     }
