@@ -371,7 +371,9 @@ fn fork_into_container() {
 
 /// Turns this process into the reaper of a new child. Returns only in the child.
 fn fork_under_reaper() {
-    let _ = nix::sys::prctl::set_child_subreaper(true);
+    if let Err(error) = nix::sys::prctl::set_child_subreaper(true) {
+        exit_with_failure(STATUS_FD, &failure(format!("failed to become subreaper: {error}")));
+    }
     if let ForkResult::Parent { child } = fork_or_exit() {
         reaper::run(child)
     }
