@@ -63,6 +63,9 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 struct LastApplied {
     dns_records: HashMap<IdBuf<Network>, dns::zone::NetworkRecords>,
     tables: HashMap<IdBuf<Network>, NetworkTable>,
+    /// Networks that were in use when their table failed to apply. Their rules may still select
+    /// tasks that the assignments have removed.
+    outdated: BTreeSet<IdBuf<Network>>,
     /// IDs of the nodes whose tasks the tables avoid.
     unreachable: BTreeSet<String>,
     /// Version of the assignments and time of the last apply. `None` forces the next one.
@@ -312,7 +315,9 @@ impl Networks {
                     write_cache(&cache, &latest).await;
                     self.remove_stale(&latest, &mut last_applied).await;
                     self.apply(&latest, &mut last_applied).await;
-                    self.report_applied(&latest);
+                    if last_applied.outdated.is_empty() {
+                        self.report_applied(&latest);
+                    }
                 }
                 None => self.reapply_cached(&cache, &mut last_applied).await,
             }
@@ -348,9 +353,8 @@ impl Networks {
         }
     }
 
-    /// Publishes the version of `assignments`, even if a part of them failed to apply. Stopping
-    /// tasks wait for every node to report that version, so one broken network would delay them
-    /// all. The failed part is retried soon.
+    /// Publishes the version of `assignments`, for which stopping tasks wait. A network that has
+    /// never worked forwards nothing, so its failure does not withhold the version.
     fn report_applied(&self, assignments: &Assignments) {
         self.shared
             .in_flight
@@ -379,6 +383,8 @@ impl Networks {
         *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
 
         last_applied.unreachable = self.shared.paths.borrow().unreachable.clone();
+
+        last_applied.outdated.retain(|id| assignments.networks.contains_key(id));
 
         let mut is_complete = true;
         for network in assignments.networks.values() {
@@ -482,8 +488,11 @@ impl Networks {
 
         // After a failure, the kernel may match neither table, so the next call must not be
         // skipped.
-        last_applied.tables.remove(network.id());
+        let was_in_use = last_applied.tables.remove(network.id()).is_some();
         if let Err(error) = self.shared.net.apply(table.clone()).await {
+            if was_in_use {
+                last_applied.outdated.insert(network.id().to_owned());
+            }
             tracing::warn!(
                 network = %table.id, name = %table.name, %error,
                 "failed to apply network configuration"
@@ -491,6 +500,7 @@ impl Networks {
             return Err(error.into());
         }
 
+        last_applied.outdated.remove(network.id());
         let subnets = table.subnets().collect();
         if !lacks_keys {
             last_applied.tables.insert(network.id().to_owned(), table);
