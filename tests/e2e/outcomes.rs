@@ -59,6 +59,7 @@ fn deployments_and_applications_report_their_failures() {
         Fixture::new(),
         [
             release_must_listen_and_rollback_skips_failures,
+            release_must_listen_on_internal_ports,
             followed_stack_uses_a_private_registry_and_reports_a_failed_commit,
             doctor_names_each_fault_once,
         ]
@@ -91,8 +92,62 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
         history,
         "rollback to 1: succeeded\ndeploy: succeeded\ndeploy: rolled back\ndeploy: succeeded"
     );
-    assert_eq!(f.ctl("doctor shop").ok(), "shop: healthy");
+    assert!(f.ctl("doctor shop").ok().starts_with("shop: healthy\nnot checked: nodes, network"));
     f.ctl("stack rm shop").ok();
+
+    // As in Docker, a first deployment need not listen.
+    let created = f.ctl("service create -q --name idle -p 53/udp --update-monitor 0s --stop-signal KILL \
+         busybox sleep 9d");
+    assert!(created.stderr.contains("idle.1 does not listen on port 53/udp"), "{}", created.stderr);
+    created.ok();
+    f.ctl("service rm idle").ok();
+}
+
+/// Returns a Compose file without published ports, whose services run `script` on an overlay network
+/// and on the host's network. Each also listens on a port that differs with every start.
+fn backends(script: &str, labels: &str, ready_timeout: &str) -> String {
+    format!(
+        "x-task: &task
+  image: busybox
+  command: [sh, -c, 'nc -l -p 0 -e true & {script}']
+  stop_signal: KILL
+  labels: [{labels}]
+  deploy:
+    update_config: {{failure_action: rollback, monitor: 0s, x-ready-timeout: {ready_timeout}}}
+    rollback_config: {{monitor: 0s}}
+services:
+  overlay: {{<<: *task}}
+  host: {{<<: *task, network_mode: host}}
+"
+    )
+}
+
+fn release_must_listen_on_internal_ports(f: &Fixture) {
+    let release = |script: &str, labels: &str, ready_timeout: &str| {
+        f.deploy("db", "-q", &backends(script, labels, ready_timeout))
+    };
+    release("httpd -f -p 5432", "", "2m").ok();
+    // A task is ready only when its node has reported the ports that the label names.
+    release("httpd -f -p 5432", "swarm.ready-ports=5432", "2m").ok();
+
+    let Outcome { code, stderr: error, .. } = release("httpd -f -p 6432", "", "1s");
+    assert_eq!(code, Some(1), "{error}");
+    for name in ["db_overlay.1", "db_host.1"] {
+        let line = error.lines().find(|line| line.contains(name)).unwrap_or_default();
+        assert!(line.contains("port 5432 accepted no connections"), "{error}");
+        assert!(line.contains("set the container label swarm.ready-ports"), "{error}");
+    }
+
+    release("httpd -f -p 6432", "swarm.ready-ports=6432", "2m").ok();
+    release("httpd -f -p 6432 -h /", "", "2m").ok();
+    let history = f.ctl("service history --format '{{.Author}} {{.Duration}}' db_host").ok();
+    let newest = history.lines().next().unwrap_or_default();
+    assert!(!newest.starts_with(' ') && newest.ends_with('s'), "{history}");
+
+    f.ctl("stack rollback -q --to 2 db").ok();
+    let create = "service create --container-label swarm.ready-ports=http busybox";
+    assert!(f.ctl(create).failure().contains("invalid container label"));
+    f.ctl("stack rm db").ok();
 }
 
 fn followed_stack_uses_a_private_registry_and_reports_a_failed_commit(f: &Fixture) {
@@ -161,7 +216,7 @@ fn doctor_names_each_fault_once(f: &Fixture) {
         if expected.iter().all(|text| report.contains(text)) { Ok(()) } else { Err(report) }
     });
 
-    assert_eq!(f.ctl("doctor f_db").ok(), "f_db: healthy");
+    assert!(f.ctl("doctor f_db").ok().starts_with("f_db: healthy"));
     assert!(f.ctl("explain f_app").ok().contains("no such table"));
     assert!(f.ctl("explain f").ok().contains("revision 1: failed"));
 }

@@ -9,6 +9,7 @@
 pub(crate) mod assignment_cache;
 mod attachments;
 pub mod connections;
+pub mod listeners;
 pub(crate) mod dns;
 pub mod drain;
 mod floating;

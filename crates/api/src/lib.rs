@@ -37,6 +37,7 @@ pub mod mount;
 pub mod observation;
 pub mod one_off;
 pub mod privileges;
+pub mod readiness;
 pub mod userns;
 pub mod volume;
 

@@ -1,9 +1,9 @@
 //! Accessors for what nodes observe about the applications in their tasks.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::{ListeningSockets, PortConfig, Protocol, Service, Task, TaskObservations, route};
+use crate::readiness::{ContainerPort, ContainerPorts};
+use crate::{ListeningSockets, Task, TaskObservations};
 
 /// Maximum number of sockets, mounts or names in the observations of a task.
 const MAX_ITEMS: usize = 32;
@@ -20,45 +20,65 @@ impl TaskObservations {
             items.truncate(MAX_ITEMS);
         }
 
+        if self.unresponsive_mount.len() > MAX_ITEM_LEN {
+            self.unresponsive_mount.clear();
+        }
+
         if let Some(sockets) = &mut self.listening {
-            sockets.addresses.retain(|address| address.len() <= MAX_ITEM_LEN);
-            sockets.truncated |= sockets.addresses.len() > MAX_ITEMS;
-            sockets.addresses.truncate(MAX_ITEMS);
+            for addresses in [&mut sockets.addresses, &mut sockets.udp_addresses] {
+                addresses.retain(|address| address.len() <= MAX_ITEM_LEN);
+                sockets.truncated |= addresses.len() > MAX_ITEMS;
+                addresses.truncate(MAX_ITEMS);
+            }
         }
     }
 }
 
 impl ListeningSockets {
+    /// Returns the ports to which other containers can connect.
+    pub fn open_ports(&self) -> ContainerPorts {
+        let reachable = self.parsed().filter(|(_, is_loopback)| !is_loopback);
+        reachable.map(|(port, _)| port).collect()
+    }
+
     /// Returns whether other containers can connect to `port`.
-    pub fn accepts(&self, port: u32) -> bool {
-        self.on_port(port).any(|address| !address.ip().to_canonical().is_loopback())
+    pub fn accepts(&self, port: ContainerPort) -> bool {
+        self.parsed().any(|(other, is_loopback)| other == port && !is_loopback)
     }
 
     /// Returns whether `port` is known to reject the connections of other containers.
-    pub fn rejects(&self, port: u32) -> bool {
+    pub fn rejects(&self, port: ContainerPort) -> bool {
         !self.truncated && !self.accepts(port)
     }
 
     /// Returns whether the task listens on `port`, but only on a loopback address.
-    pub fn is_loopback_only(&self, port: u32) -> bool {
-        self.on_port(port).next().is_some() && !self.accepts(port)
+    pub fn is_loopback_only(&self, port: ContainerPort) -> bool {
+        self.parsed().any(|(other, _)| other == port) && !self.accepts(port)
     }
 
     /// Describes the sockets as the object of "listens on".
     pub fn describe(&self) -> String {
-        if self.addresses.is_empty() {
+        let mut all = self.addresses.clone();
+        all.extend(self.udp_addresses.iter().map(|address| format!("{address}/udp")));
+        if all.is_empty() {
             return "no TCP port".to_owned();
         }
 
-        let count = self.addresses.len().min(MAX_DISPLAYED);
-        let suffix = if count < self.addresses.len() { " and others" } else { "" };
-        format!("{}{suffix}", self.addresses[..count].join(", "))
+        let suffix = if all.len() > MAX_DISPLAYED { " and others" } else { "" };
+        all.truncate(MAX_DISPLAYED);
+        format!("{}{suffix}", all.join(", "))
     }
 
-    fn on_port(&self, port: u32) -> impl Iterator<Item = SocketAddr> {
-        let addresses = self.addresses.iter().filter_map(|text| text.parse::<SocketAddr>().ok());
-        addresses.filter(move |address| u32::from(address.port()) == port)
+    /// Returns the port of each socket, and whether it is bound to a loopback address.
+    fn parsed(&self) -> impl Iterator<Item = (ContainerPort, bool)> {
+        let tcp = self.addresses.iter().filter_map(|text| parse(text, ContainerPort::Tcp));
+        tcp.chain(self.udp_addresses.iter().filter_map(|text| parse(text, ContainerPort::Udp)))
     }
+}
+
+fn parse(text: &str, to_port: fn(u32) -> ContainerPort) -> Option<(ContainerPort, bool)> {
+    let address: SocketAddr = text.parse().ok()?;
+    Some((to_port(address.port().into()), address.ip().to_canonical().is_loopback()))
 }
 
 impl Task {
@@ -73,55 +93,31 @@ impl Task {
     }
 }
 
-impl Service {
-    /// Returns the published ports that forward TCP connections to the tasks.
-    pub fn published_tcp_ports(&self) -> impl Iterator<Item = &PortConfig> {
-        self.ports().iter().filter(|port| port.protocol() == Protocol::Tcp && port.target != 0)
-    }
-
-    /// Returns the container ports to which routes forward requests.
-    pub fn routed_ports(&self) -> BTreeSet<u32> {
-        let mut ports = BTreeSet::new();
-        for route in route::effective_routes(self) {
-            let is_forwarded = !route.is_in_maintenance()
-                && !route.always_redirects()
-                && route.disabled_reason().is_none();
-            if is_forwarded {
-                ports.insert(route.port);
-            }
-        }
-        ports
-    }
-
-    /// Returns the container ports that receive TCP connections from published ports or routes.
-    pub fn served_ports(&self) -> BTreeSet<u32> {
-        let mut ports = self.routed_ports();
-        ports.extend(self.published_tcp_ports().map(|port| port.target));
-        ports
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::ContainerPort::{Tcp, Udp};
     use super::*;
 
     #[test]
     fn loopback_sockets_do_not_serve_other_containers() {
         let addresses = ["127.0.0.1:1", "[::1]:2", "[::ffff:127.0.0.1]:3", "0.0.0.0:4", "[::]:5"];
-        let sockets =
-            ListeningSockets { addresses: addresses.map(String::from).into(), truncated: false };
-        assert_eq!((1..=6).filter(|port| sockets.accepts(*port)).collect::<Vec<_>>(), [4, 5]);
-        assert!(sockets.is_loopback_only(3) && !sockets.is_loopback_only(6));
+        let sockets = ListeningSockets {
+            addresses: addresses.map(String::from).into(),
+            udp_addresses: vec!["0.0.0.0:6".into()],
+            truncated: false,
+        };
+        assert_eq!(sockets.open_ports(), [Tcp(4), Tcp(5), Udp(6)].into());
+        assert!(sockets.is_loopback_only(Tcp(3)) && !sockets.is_loopback_only(Tcp(6)));
     }
 
     #[test]
     fn truncated_list_is_no_evidence_of_a_closed_port() {
         let addresses = (1..=100).map(|port| format!("0.0.0.0:{port}")).collect();
-        let listening = Some(ListeningSockets { addresses, truncated: false });
+        let listening = Some(ListeningSockets { addresses, ..ListeningSockets::default() });
         let mut observations = TaskObservations { listening, ..TaskObservations::default() };
         observations.truncate();
 
         let sockets = observations.listening.unwrap();
-        assert!(!sockets.accepts(100) && !sockets.rejects(100));
+        assert!(!sockets.accepts(Tcp(100)) && !sockets.rejects(Tcp(100)));
     }
 }

@@ -15,7 +15,13 @@ impl DeployResult {
             Self::Failed => "failed",
             Self::RolledBack => "rolled back",
             Self::Superseded => "superseded",
+            Self::Scheduled => "scheduled",
         }
+    }
+
+    /// Returns whether everything of the revision that has run so far has worked.
+    pub fn has_worked(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Scheduled)
     }
 
     /// Returns whether the revision has failed, with or without a rollback.
@@ -28,6 +34,12 @@ impl DeployOutcome {
     /// Returns an outcome without details.
     pub fn new(result: DeployResult) -> Self {
         Self { result: result.into(), ..Self::default() }
+    }
+
+    /// Returns the time from `started_at` to the result, in whole seconds.
+    pub fn duration_since(&self, started_at: UnixTime) -> Option<Duration> {
+        let duration = UnixTime::from(self.finished_at?).saturating_duration_since(started_at);
+        Some(Duration::from_secs(duration.as_secs()))
     }
 
     /// Returns the outcome of a revision that is replaced at `now`.
@@ -66,8 +78,6 @@ impl StackRevision {
 
     /// Returns the time from the deployment to its result, in whole seconds.
     pub fn duration(&self) -> Option<Duration> {
-        let finished_at = UnixTime::from(self.outcome.as_ref()?.finished_at?);
-        let duration = finished_at.saturating_duration_since(self.created_at?.into());
-        Some(Duration::from_secs(duration.as_secs()))
+        self.outcome.as_ref()?.duration_since(self.created_at?.into())
     }
 }

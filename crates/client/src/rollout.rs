@@ -135,6 +135,25 @@ impl Waiter {
         &self.rollouts
     }
 
+    /// Returns a warning for each service that has converged, but does not listen on a port that it
+    /// publishes or routes to.
+    pub fn closed_port_warnings(&self) -> Vec<String> {
+        let tasks_by_service = current_tasks_by_service(&self.cache);
+
+        let mut warnings = Vec::new();
+        for rollout in self.rollouts.iter().filter(|entry| entry.progress.status == Status::Done) {
+            let id = rollout.target.service_id.as_str();
+            if let Some(service) = self.cache.services.get(id)
+                && let Some(tasks) = tasks_by_service.get(id)
+                && let Some(closed) = service.closed_port(tasks.iter().copied())
+            {
+                let remedy = closed.remedy();
+                warnings.push(format!("{closed}; unless it is still starting, {remedy}"));
+            }
+        }
+        warnings
+    }
+
     /// Returns warnings about published ports that have another owner on a node. The response to
     /// the change lacks an owner that its node had not reported yet. Returns none if the managers
     /// do not respond, because the rollouts have their result regardless.

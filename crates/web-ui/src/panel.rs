@@ -83,13 +83,14 @@ pub async fn versions(
     Ok(html! {
         table data-target=(name) {
             thead { tr {
-                th.num { "Version" } th { "Since" } th { "Image" } th { "Result" }
+                th.num { "Version" } th { "Since" } th { "Author" } th { "Image" } th { "Result" }
                 th { "Changed" } td {}
             } }
             tbody { @for (index, version) in versions.iter().enumerate() {
                 tr {
                     td.num { (version.number) }
                     td.timestamp { (format::time_element(version.active_since.as_ref())) }
+                    td { (version.author) }
                     td.image { (image_name(version.spec)) }
                     td {
                         @if let Some(outcome) = service.outcome_of(version.number, current) {

@@ -3,14 +3,13 @@
 //! network is removed only after all sent data has been acknowledged.
 //!
 //! These waits only benefit clients, so they end silently at their timeouts. A caller that needs
-//! evidence inspects [`ConnectionMonitor::listening_sockets`].
+//! evidence inspects [`super::listeners::Listeners`].
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_api::id::Id;
-use swarm_api::{ListeningSockets, Task};
-use swarm_dns::stub::RESOLVER_ADDR;
+use swarm_api::Task;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
 use crate::networks::Networks;
@@ -91,21 +90,6 @@ impl<'a> ConnectionMonitor<'a> {
         // Do not wait if the sockets cannot be listed.
         let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
         self.poll_until(timeout, MIN_LISTEN_POLL_INTERVAL, is_met).await;
-    }
-
-    /// Returns the TCP sockets on which the application listens, ordered by port, or `None` if they
-    /// cannot be listed.
-    pub async fn listening_sockets(&self) -> Option<ListeningSockets> {
-        let listed = self.networks.run_in_sandbox(self.task_id, sock_diag::listening_tcp).await;
-        let sockets = listed.ok()?.ok()?;
-
-        let sorted: BTreeSet<_> = sockets
-            .iter()
-            .filter(|socket| socket.local.ip() != RESOLVER_ADDR.ip())
-            .map(|socket| (socket.local.port(), socket.local))
-            .collect();
-        let addresses = sorted.iter().map(|(_, address)| address.to_string()).collect();
-        Some(ListeningSockets { addresses, truncated: false })
     }
 
     /// Waits until connections stop opening and closing. Draining does not cover clients that have

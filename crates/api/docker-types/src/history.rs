@@ -12,6 +12,8 @@ use crate::wire::Mirror;
 pub struct Version<'a> {
     pub number: u64,
     pub spec: &'a ServiceSpec,
+    /// The user who has created this version. Empty after an automatic rollback.
+    pub author: &'a str,
     /// Time at which this version became current. Unknown for the oldest retained version, unless
     /// it is version 1.
     pub active_since: Option<Timestamp>,
@@ -22,11 +24,11 @@ pub struct Version<'a> {
 /// Returns all retained versions, newest first.
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
     let current_number = service.history.last().map_or(1, |revision| revision.number + 1);
-    let current = (current_number, service.spec.as_ref(), None);
+    let current = (current_number, service.spec.as_ref(), None, &service.author);
     let earlier = service
         .history
         .iter()
-        .map(|revision| (revision.number, revision.spec.as_ref(), revision.replaced_at));
+        .map(|revision| (revision.number, revision.spec.as_ref(), revision.replaced_at, &revision.author));
 
     // A version became active when its predecessor was replaced. If older versions have been
     // dropped from the history, that time is lost for the oldest remaining one.
@@ -36,10 +38,10 @@ pub fn versions(service: &Service) -> Vec<Version<'_>> {
 
     let mut previous: Option<&ServiceSpec> = None;
     let mut versions = Vec::new();
-    for (number, spec, replaced_at) in earlier.chain([current]) {
+    for (number, spec, replaced_at, author) in earlier.chain([current]) {
         let Some(spec) = spec else { continue };
         let changed = previous.map(|previous| changed_fields(previous, spec)).unwrap_or_default();
-        versions.push(Version { number, spec, active_since, changed });
+        versions.push(Version { number, spec, author, active_since, changed });
 
         active_since = replaced_at;
         previous = Some(spec);

@@ -246,7 +246,7 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
 }
 
 fn is_awaiting_ports(task: &Task) -> bool {
-    task.state() == TaskState::Starting && !task.required_ports.is_empty()
+    task.state() == TaskState::Starting && !task.ready_ports().is_empty()
 }
 
 /// Describes a slot, unless its task is being stopped by a scale-down.

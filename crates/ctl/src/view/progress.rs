@@ -89,7 +89,9 @@ async fn track_until_final(
         match waiter.advance().await {
             Ok(true) => {}
             Ok(false) => {
-                for warning in waiter.port_warnings().await {
+                let mut warnings = waiter.port_warnings().await;
+                warnings.extend(waiter.closed_port_warnings());
+                for warning in warnings {
                     output::diagnostic(warning);
                 }
                 return report_results(client, waiter.rollouts(), options.quiet).await;

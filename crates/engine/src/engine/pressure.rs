@@ -3,7 +3,10 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, ResolveFlags, fstatvfs, openat2};
 use tokio::task::spawn_blocking;
 
@@ -13,6 +16,11 @@ use crate::{ContainerState, EngineError, MountKind, cgroup};
 
 /// Filesystems whose free space can be read without blocking on a server.
 const LOCAL_FILESYSTEMS: [&str; 6] = ["tmpfs", "ext4", "xfs", "btrfs", "zfs", "f2fs"];
+/// Filesystems that ask a server. FUSE is not among them, because a thread that waits for a FUSE
+/// process cannot be killed, and would keep the daemon from exiting.
+const NETWORK_FILESYSTEMS: [&str; 5] = ["nfs", "nfs4", "cifs", "smb3", "ceph"];
+/// Time after which a network filesystem counts as unresponsive.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A filesystem is full if less than this many bytes are available, and less than a fraction of
 /// its size. Writes begin to fail before the last block is used.
 const MIN_AVAILABLE_BYTES: u64 = 1 << 20;
@@ -21,23 +29,76 @@ const MIN_AVAILABLE_DIVISOR: u64 = 50;
 /// The effect of its limits on a container since its start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// Number of processes that the OOM killer has killed. Read only if there is a memory limit.
+    /// Number of processes that the OOM killer has killed.
     pub oom_kills: u64,
     /// Read only if there is a CPU limit.
     pub throttling: Throttling,
     /// Targets of the writable mounts that have no free space or inodes.
     pub full_mounts: Vec<PathBuf>,
+    /// Target of a writable mount whose server does not respond.
+    pub unresponsive_mount: Option<PathBuf>,
 }
 
-/// Selects the limits whose effect is read.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// Selects what is read for one container.
+#[derive(Debug, Clone, Default)]
 pub struct PressureSources {
-    pub memory: bool,
+    /// Whether the container has a CPU limit.
     pub cpu: bool,
+    pub network_mounts: NetworkMounts,
+}
+
+/// The state of one container's network filesystems. A server can take forever to respond, so they
+/// are read in the background, by at most one thread. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub struct NetworkMounts(Arc<Mutex<NetworkMountsState>>);
+
+#[derive(Debug, Default)]
+struct NetworkMountsState {
+    /// The mount that the thread is reading, and since when.
+    reading: Option<(PathBuf, Instant)>,
+    /// The result of the last thread.
+    full: Vec<PathBuf>,
+}
+
+impl NetworkMounts {
+    /// Adds the last result to `pressure`, and reads `targets` again unless that is in progress.
+    fn poll(
+        &self,
+        targets: Vec<PathBuf>,
+        is_full: impl Fn(&Path) -> bool + Send + 'static,
+        now: Instant,
+        pressure: &mut Pressure,
+    ) {
+        let Some(first) = targets.first().cloned() else { return };
+        let mut state = self.0.lock();
+        pressure.full_mounts.extend(state.full.iter().cloned());
+
+        if let Some((target, since)) = &state.reading {
+            let is_overdue = now.saturating_duration_since(*since) >= RESPONSE_TIMEOUT;
+            pressure.unresponsive_mount = is_overdue.then(|| target.clone());
+            return;
+        }
+
+        // The runtime would wait for a thread of its blocking pool when the daemon exits.
+        let shared = self.clone();
+        match std::thread::Builder::new().spawn(move || shared.read(targets, is_full)) {
+            Ok(_) => state.reading = Some((first, now)),
+            Err(error) => tracing::warn!(%error, "failed to check network filesystems"),
+        }
+    }
+
+    fn read(&self, mut targets: Vec<PathBuf>, is_full: impl Fn(&Path) -> bool) {
+        targets.retain(|target| {
+            self.0.lock().reading = Some((target.clone(), Instant::now()));
+            is_full(target)
+        });
+        *self.0.lock() = NetworkMountsState { reading: None, full: targets };
+    }
 }
 
 impl Engine {
-    /// Returns the effect of the selected limits on a container, and its full mounts.
+    /// Returns the effect of its limits on a container, and its full mounts. The state of a network
+    /// filesystem is that at the previous call.
     pub async fn pressure(
         &self,
         container: &ContainerState,
@@ -48,15 +109,14 @@ impl Engine {
         let targets = writable_targets(container);
 
         let read = move || {
-            let mut pressure = Pressure::default();
-            if sources.memory {
-                pressure.oom_kills = cgroup::oom_kills(&group);
-            }
+            // Without a limit, processes are killed when the node runs out of memory.
+            let oom_kills = cgroup::oom_kills(&group);
+            let mut pressure = Pressure { oom_kills, ..Pressure::default() };
             if sources.cpu {
                 pressure.throttling = usage::usage(&group).throttling;
             }
             if let Some(pid) = pid.filter(|_| !targets.is_empty()) {
-                pressure.full_mounts = full_mounts(pid, targets);
+                read_mounts(pid, &targets, &sources.network_mounts, &mut pressure);
             }
             pressure
         };
@@ -72,25 +132,33 @@ fn writable_targets(container: &ContainerState) -> Vec<PathBuf> {
     mounts.map(|mount| mount.target.clone()).collect()
 }
 
-/// Returns the `targets` that are full local filesystems in the mount namespace of `pid`. Returns
-/// none if the process has exited.
-fn full_mounts(pid: i32, mut targets: Vec<PathBuf>) -> Vec<PathBuf> {
-    let Ok(root) = File::open(format!("/proc/{pid}/root")) else { return Vec::new() };
+/// Checks `targets` in the mount namespace of `pid`. Does nothing if the process has exited.
+fn read_mounts(pid: i32, targets: &[PathBuf], network: &NetworkMounts, pressure: &mut Pressure) {
+    let Ok(root) = File::open(format!("/proc/{pid}/root")) else { return };
     let table = fs::read_to_string(format!("/proc/{pid}/mounts")).unwrap_or_default();
+    let has_no_space = move |target: &Path| is_full(&root, target).unwrap_or(false);
 
-    targets.retain(|target| is_local(&table, target) && is_full(&root, target).unwrap_or(false));
-    targets
+    let mut remote = Vec::new();
+    for target in targets {
+        let kind = filesystem_type(&table, target).unwrap_or_default();
+        if NETWORK_FILESYSTEMS.contains(&kind) {
+            remote.push(target.clone());
+        } else if LOCAL_FILESYSTEMS.contains(&kind) && has_no_space(target) {
+            pressure.full_mounts.push(target.clone());
+        }
+    }
+    network.poll(remote, has_no_space, Instant::now(), pressure);
 }
 
-/// Returns whether the topmost mount at `target` in a table of proc_pid_mounts(5) is local.
-fn is_local(table: &str, target: &Path) -> bool {
+/// Returns the type of the topmost mount at `target` in a table of proc_pid_mounts(5).
+fn filesystem_type<'t>(table: &'t str, target: &Path) -> Option<&'t str> {
     for line in table.lines().rev() {
         let mut fields = line.split(' ').skip(1);
         if fields.next().is_some_and(|path| Path::new(&path.replace("\\040", " ")) == target) {
-            return fields.next().is_some_and(|kind| LOCAL_FILESYSTEMS.contains(&kind));
+            return fields.next();
         }
     }
-    false
+    None
 }
 
 fn is_full(root: &File, target: &Path) -> rustix::io::Result<bool> {
@@ -110,9 +178,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skips_network_filesystems() {
+    fn finds_the_type_of_the_topmost_mount() {
         let table = "tmpfs /a\\040b tmpfs rw 0 0\n/dev/sda /c ext4 rw 0 0\nnas:/ /c nfs4 rw 0 0\n";
-        assert!(is_local(table, Path::new("/a b")));
-        assert!(!is_local(table, Path::new("/c")) && !is_local(table, Path::new("/d")));
+        assert_eq!(filesystem_type(table, Path::new("/a b")), Some("tmpfs"));
+        assert_eq!(filesystem_type(table, Path::new("/c")), Some("nfs4"));
+        assert_eq!(filesystem_type(table, Path::new("/d")), None);
+    }
+
+    #[test]
+    fn slow_server_is_reported_without_blocking_and_is_asked_once() {
+        let mounts = NetworkMounts::default();
+        let targets = vec![PathBuf::from("/nas")];
+        let (respond, response) = std::sync::mpsc::channel::<bool>();
+        let ask_server = move |_: &Path| response.recv().unwrap();
+        mounts.poll(targets.clone(), ask_server, Instant::now(), &mut Pressure::default());
+
+        let poll = |now: Instant| {
+            let mut pressure = Pressure::default();
+            mounts.poll(targets.clone(), |_: &Path| true, now, &mut pressure);
+            pressure
+        };
+        let later = Instant::now() + Duration::from_secs(3600);
+        assert_eq!(poll(later).unresponsive_mount.as_ref(), targets.first());
+
+        respond.send(true).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while poll(Instant::now()).full_mounts != targets {
+            assert!(Instant::now() < deadline, "the full mount was not reported");
+            std::thread::yield_now();
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::readiness::ContainerPort::Tcp;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
@@ -141,14 +142,14 @@ fn proxy_warnings(view: &View) -> Vec<String> {
 /// Returns why a route that has endpoints responds with status 502, if its tasks do not listen.
 fn closed_port_warning(view: &View, service: &Service, status: &RouteStatus) -> Option<String> {
     let port = status.route.as_ref()?.port;
-    if status.state() != RouteState::Ready || !service.routed_ports().contains(&port) {
+    if status.state() != RouteState::Ready || !service.routed_ports().contains(&Tcp(port)) {
         return None;
     }
 
     let running = view
         .tasks_by_service(service.id())
         .filter(|task| task.should_run() && task.state() == swarm_api::TaskState::Running);
-    let sockets = running.filter_map(Task::listening).find(|sockets| sockets.rejects(port))?;
+    let sockets = running.filter_map(Task::listening).find(|sockets| sockets.rejects(Tcp(port)))?;
     let actual = sockets.describe();
     Some(format!("requests receive status 502: a task listens on {actual}, not on 0.0.0.0:{port}"))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_api::limits::MAX_PENDING_NOTIFICATIONS;
 use swarm_api::time::UnixTime;
-use swarm_api::{Notification, NotificationTarget, id};
+use swarm_api::{Notification, NotificationTarget, Task, TaskState, id};
 use swarm_controller::changes::{Tasks, affects};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -49,13 +49,17 @@ impl Controller for Detector {
         let version = view.version();
         let now = self.clock.now();
         let events = Events::find(&self.checks, &view, now).await;
+        let has_pending_task =
+            view.all::<Task>().any(|task| task.should_run() && task.state() == TaskState::Pending);
         drop(view);
         let pause = (started.elapsed() * IDLE_RATIO).clamp(MIN_INTERVAL, MAX_INTERVAL);
 
         store_events(&self.store, &events, version, self.clock.now()).await?;
 
-        // A check that failed may hide an event, and a quiet cluster causes no other run.
-        let delay = if events.is_complete { RESCAN_INTERVAL } else { MAX_INTERVAL };
+        // A check that failed may hide an event, and a deployment fails once a task has waited too
+        // long for a node. A quiet cluster causes no other run.
+        let is_settled = events.is_complete && !has_pending_task;
+        let delay = if is_settled { RESCAN_INTERVAL } else { MAX_INTERVAL };
         Ok(Next::after(delay).not_before(pause))
     }
 }

@@ -188,6 +188,7 @@ fn create_one(
     let stored = None;
     let requested = service.spec.take().unwrap_or_default();
     service.spec = Some(prepare_spec(context, tx.view(), stored, requested)?);
+    service.author.clone_from(&context.user);
     dns_scope::update_scope(context.client.as_ref(), stored, &mut service);
 
     let is_rollback = false;
@@ -248,6 +249,7 @@ fn without_history(service: &Service) -> Service {
         update_status: service.update_status.clone(),
         canary: service.canary.clone(),
         history: Vec::new(),
+        author: service.author.clone(),
         job_status: service.job_status.clone(),
         dependencies_met_version: service.dependencies_met_version,
         dependents_restarted_version: service.dependents_restarted_version,
@@ -272,7 +274,7 @@ pub async fn get(
     let service = view.resolve::<Service>(&request.service)?;
     let counts = Some(task_counts(&view, service));
     let is_small = view.task_summary(service.id()).total <= MAX_TASKS_FOR_OUTCOME;
-    let outcome = is_small.then(|| outcome::of_service(&view, service, context.clock.now()));
+    let outcome = is_small.then(|| outcome::of_version(&view, service, context.clock.now()));
     Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts, outcome })
 }
 
@@ -367,8 +369,9 @@ impl ServiceUpdate {
         if let Some(before) = before
             && revision::current_number(before) != revision::current_number(&changed)
         {
-            let outcome = outcome::of_service(tx.view(), before, now).replaced(now);
+            let outcome = outcome::of_version(tx.view(), before, now).replaced(now);
             revision::record_outcome(&mut changed, before, outcome);
+            changed.author.clone_from(&context.user);
         }
 
         check_service(context, tx.view(), &mut changed)?;

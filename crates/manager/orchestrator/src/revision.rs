@@ -32,7 +32,9 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     if without_routine_changes(&old) != without_routine_changes(&spec) {
         let number = current_number(service);
         let spec = Some(old.clone());
-        service.history.push(Revision { number, spec, replaced_at: Some(now), outcome: None });
+        let author = std::mem::take(&mut service.author);
+        let replaced_at = Some(now);
+        service.history.push(Revision { number, spec, replaced_at, outcome: None, author });
         let excess = service.history.len().saturating_sub(MAX_REVISIONS);
         service.history.drain(..excess);
     }

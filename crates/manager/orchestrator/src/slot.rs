@@ -9,6 +9,7 @@ pub(crate) mod bound_copy;
 pub(crate) mod disruption;
 pub(crate) mod new_task;
 pub(crate) mod node_condition;
+pub(crate) mod readiness;
 pub(crate) mod restart_policy;
 pub(crate) mod serving;
 pub(crate) mod up_to_date;

@@ -3,6 +3,7 @@
 //! connection on the machine.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use netlink_packet_core::NLM_F_DUMP;
@@ -101,9 +102,18 @@ pub fn connected_tcp() -> Result<Vec<TcpSocket>> {
 }
 
 /// Lists the unconnected UDP sockets.
-pub(crate) fn bound_udp() -> Result<Vec<TcpSocket>> {
+pub fn bound_udp() -> Result<Vec<TcpSocket>> {
     // The kernel reports UDP sockets with TCP states. Unconnected sockets are in `TCP_CLOSE`.
     list(libc::IPPROTO_UDP, 1 << TCP_CLOSE)
+}
+
+/// Returns the inodes of a process's sockets. `process` is its directory in `/proc`.
+pub fn socket_inodes(process: &Path) -> impl Iterator<Item = u32> + use<> {
+    let descriptors = std::fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+    descriptors.filter_map(|descriptor| {
+        let target = std::fs::read_link(descriptor.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    })
 }
 
 /// Lists the sockets of `protocol` that match the `states` bitmask.

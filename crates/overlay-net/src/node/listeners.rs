@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
@@ -93,7 +92,7 @@ fn find_holders(inodes: &HashSet<u32>) -> HashMap<u32, PortHolder> {
             continue;
         }
 
-        for inode in socket_inodes(&process).filter(|inode| inodes.contains(inode)) {
+        for inode in sock_diag::socket_inodes(&process).filter(|inode| inodes.contains(inode)) {
             // The daemon has duplicates of the proxy's sockets.
             if is_proxy {
                 holders.insert(inode, PortHolder::Routes);
@@ -103,13 +102,4 @@ fn find_holders(inodes: &HashSet<u32>) -> HashMap<u32, PortHolder> {
         }
     }
     holders
-}
-
-/// Returns the inodes of a process's sockets. `process` is its directory in `/proc`.
-fn socket_inodes(process: &Path) -> impl Iterator<Item = u32> + use<> {
-    let descriptors = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    descriptors.filter_map(|descriptor| {
-        let target = fs::read_link(descriptor.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-    })
 }

@@ -160,7 +160,7 @@ impl State {
                 number: 1,
                 spec: Some(previous),
                 replaced_at: seconds_ago(600),
-                outcome: None,
+                ..Revision::default()
             }],
             spec: Some(spec),
             endpoint: Some(Endpoint { ports, ..Endpoint::default() }),

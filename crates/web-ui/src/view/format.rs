@@ -95,7 +95,7 @@ pub fn result_badge(result: swarm_api::DeployResult) -> Markup {
 
     let class = match result {
         DeployResult::Unknown => return html! {},
-        DeployResult::Deploying => "info",
+        DeployResult::Deploying | DeployResult::Scheduled => "info",
         DeployResult::Succeeded => "success",
         DeployResult::Failed | DeployResult::RolledBack => "danger",
         DeployResult::Superseded => "muted",

@@ -2,23 +2,29 @@
 //! throttling, full mounts and unknown names. The managers derive problems from the result.
 //!
 //! Every change is a write to the replicated store, so the observations are conditions that change
-//! rarely, and not measurements. Ports, limits and mounts are read only for tasks that have them.
+//! rarely, and not measurements. Ports and mounts are read only for tasks that have them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_api::readiness::{ContainerPort, ContainerPorts};
 use swarm_api::{ListeningSockets, Task, TaskObservations};
 use swarm_engine::cgroup::usage::Throttling;
-use swarm_engine::{Phase, Pressure, PressureSources};
+use swarm_engine::{NetworkMounts, Phase, Pressure, PressureSources};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ContainerController;
+use crate::networks::listeners::Listeners;
 
 /// Bounds of the interval between samples. It grows with the age of the task, because most changes
 /// happen while the application starts.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 const INTERVAL_DIVISOR: u32 = 8;
+/// Time after its start in which the sockets of a task without public ports are observed. A port
+/// that opens later, as for a debugger, cannot be expected of a task that is starting.
+const STARTUP_PERIOD: Duration = Duration::from_secs(5 * 60);
 /// Timeout for reading the lookups of a task that has failed.
 const LAST_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without a further OOM kill after which the earlier ones are no longer reported.
@@ -45,6 +51,7 @@ pub(super) struct Observer {
     last_oom_kill: Option<(u64, Instant)>,
     /// The counters at the start of the current throttling window.
     window: Option<(Throttling, Instant)>,
+    network_mounts: NetworkMounts,
 }
 
 impl Observer {
@@ -56,6 +63,10 @@ impl Observer {
     fn next_interval(&mut self, now: Instant) -> Duration {
         let age = now - *self.first_sample_at.get_or_insert(now);
         (age / INTERVAL_DIVISOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
+    fn is_starting_up(&self, now: Instant) -> bool {
+        self.first_sample_at.is_none_or(|time| now - time < STARTUP_PERIOD)
     }
 
     fn record(&mut self, pressure: &Pressure, now: Instant) {
@@ -77,6 +88,9 @@ impl Observer {
 
         let paths = pressure.full_mounts.iter();
         self.current.full_mounts = paths.map(|path| path.display().to_string()).collect();
+        let unresponsive = pressure.unresponsive_mount.as_ref();
+        self.current.unresponsive_mount =
+            unresponsive.map(|path| path.display().to_string()).unwrap_or_default();
     }
 }
 
@@ -97,39 +111,77 @@ impl ContainerController {
         let resources = self.task.spec.as_ref().and_then(|spec| spec.resources.as_ref());
         let limits = resources.and_then(|resources| resources.limits.as_ref());
         let sources = PressureSources {
-            memory: limits.is_some_and(|limits| limits.memory_bytes > 0),
             cpu: limits.is_some_and(|limits| limits.nano_cpus > 0),
+            network_mounts: self.observer.lock().network_mounts.clone(),
         };
-        let has_mounts = self.task.container().is_some_and(|spec| !spec.mounts.is_empty());
-        let has_limits = sources != PressureSources::default() || has_mounts;
-        if !has_limits && !self.has_sandbox() {
-            return std::future::pending().await;
-        }
 
         loop {
             let interval = self.observer.lock().next_interval(Instant::now());
             sleep(interval).await;
 
             self.observe_sockets().await;
-            self.observe_names(interval).await;
-            if has_limits {
-                self.observe_pressure(sources).await;
+            if self.has_sandbox() {
+                self.observe_names(interval).await;
             }
+            self.observe_pressure(sources.clone()).await;
             if self.current_observations() != reported {
                 return;
             }
         }
     }
 
-    /// Records and returns the listening sockets, if the task has published or routed ports.
+    /// Records the sockets that matter for an update or a diagnosis, and returns all of them.
+    /// Returns `None` if they cannot be listed, or if none can matter.
     pub(super) async fn observe_sockets(&self) -> Option<ListeningSockets> {
-        if !self.serves_ports() {
+        let mut known = self.task.public_ports();
+        let is_public = !known.is_empty();
+        let has_network = self.first_network_target().is_some();
+        let is_starting_up = self.observer.lock().is_starting_up(Instant::now());
+        known.extend(self.task.ready_ports());
+        if !(is_public || (is_starting_up && (has_network || !known.is_empty()))) {
             return None;
         }
 
-        let sockets = self.connections().listening_sockets().await?;
-        self.observer.lock().current.listening = Some(sockets.clone());
-        Some(sockets)
+        let listeners = self.list_sockets().await?;
+        if !is_public && !listeners.is_empty() {
+            known.extend(self.exposed_ports().await);
+        }
+
+        let all = listeners.all(&known);
+        let reported = if is_public {
+            Some(all.clone())
+        } else {
+            Some(listeners.fixed(&known)).filter(|fixed| *fixed != ListeningSockets::default())
+        };
+        self.observer.lock().current.listening = reported;
+        Some(all)
+    }
+
+    /// Returns whether the task's sockets can be distinguished from those of other tasks.
+    pub(super) fn has_own_sockets(&self) -> bool {
+        self.has_sandbox() || self.first_network_target() == Some("host")
+    }
+
+    async fn list_sockets(&self) -> Option<Listeners> {
+        if self.has_sandbox() {
+            let listing = self.node.networks.run_in_sandbox(self.task.id(), Listeners::in_namespace);
+            return listing.await.ok()?;
+        }
+        if !self.has_own_sockets() {
+            return None;
+        }
+
+        let pids = self.node.engine.processes(&self.find_container()?.id).await.ok()?;
+        spawn_blocking(move || Listeners::of_processes(&pids)).await.ok()?
+    }
+
+    /// Returns the ports that the task's image exposes.
+    pub(super) async fn exposed_ports(&self) -> ContainerPorts {
+        let reference = self.container_spec().map(|spec| spec.image.clone()).unwrap_or_default();
+        let Ok(image) = self.node.engine.images().get(&reference).await else {
+            return ContainerPorts::new();
+        };
+        image.config.exposed_ports.keys().filter_map(|name| ContainerPort::parse(name)).collect()
     }
 
     /// Records the lookups of a task that has failed. A stalled DNS server must not delay the report
@@ -157,13 +209,6 @@ impl ContainerController {
             Ok(pressure) => self.observer.lock().record(&pressure, Instant::now()),
             Err(error) => tracing::debug!(task = %self.task.id, %error, "failed to sample limits"),
         }
-    }
-
-    fn serves_ports(&self) -> bool {
-        let has_ports = !self.endpoint_ports().is_empty()
-            || !self.task.route_ports.is_empty()
-            || !self.task.required_ports.is_empty();
-        has_ports && self.has_sandbox()
     }
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use swarm_api::readiness::{self, ContainerPort};
 use swarm_api::time::to_std_or;
-use swarm_api::{Protocol, defaults, duration, one_off, sanitize};
+use swarm_api::{defaults, duration, one_off, sanitize};
 use swarm_engine::{ContainerState, HealthState};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -94,7 +95,7 @@ impl ContainerController {
             exit = engine.wait(&container.id) => {
                 // A short job can finish before it is ever ready, which is a successful start.
                 let exit = exit?;
-                match self.task.required_ports.first() {
+                match self.task.ready_ports().first() {
                     _ if exit.code != 0 => Err(fatal(to_exit(&exit))),
                     Some(port) => Err(fatal(format!(
                         "the process exited with code 0 instead of serving port {port}"
@@ -116,7 +117,7 @@ impl ContainerController {
         let state = match verdict {
             Ok(state) => state,
             // The container has exited, which the task's next step reports.
-            Err(_) if self.task.required_ports.is_empty() => return Ok(()),
+            Err(_) if self.task.ready_ports().is_empty() => return Ok(()),
             Err(_) => return self.wait_for_required_ports(Instant::now()).await,
         };
         let started_at = Instant::now();
@@ -136,15 +137,15 @@ impl ContainerController {
     /// sockets. A health check is no evidence of that, because it usually connects to localhost.
     async fn wait_for_required_ports(&self, started_at: Instant) -> Result<(), StepError> {
         let limit = to_std_or(self.task.ready_timeout.as_ref(), defaults::READY_TIMEOUT);
+        let required = self.task.ready_ports();
+        if !self.has_own_sockets() {
+            return Ok(());
+        }
+
         loop {
             let sockets = self.observe_sockets().await;
-            let is_closed = |port: &&u32| sockets.as_ref().is_none_or(|s| !s.accepts(**port));
-            let Some(port) = self.task.required_ports.iter().find(is_closed) else { return Ok(()) };
-
-            // On the host's network, the sockets of the task cannot be identified.
-            if !self.has_sandbox() {
-                return Ok(());
-            }
+            let open = sockets.as_ref().map(|sockets| sockets.open_ports()).unwrap_or_default();
+            let Some(port) = required.difference(&open).next().copied() else { return Ok(()) };
 
             let actual = match &sockets {
                 Some(sockets) => format!("it listens on {}", sockets.describe()),
@@ -153,8 +154,9 @@ impl ContainerController {
             let waited = started_at.elapsed();
             if waited >= limit {
                 let limit = duration::format(limit);
+                let hint = self.port_change_hint(port);
                 return Err(fatal(format!(
-                    "port {port} accepted no connections within {limit}: {actual}"
+                    "port {port} accepted no connections within {limit}: {actual}{hint}"
                 )));
             }
 
@@ -164,31 +166,34 @@ impl ContainerController {
         }
     }
 
+    /// Returns the way to give up `port` on purpose, if no setting of the service names it. It is
+    /// part of the error, because Docker clients show nothing else.
+    fn port_change_hint(&self, port: ContainerPort) -> String {
+        let label = readiness::LABEL;
+        let has_label = self.task.container().is_some_and(|spec| spec.labels.contains_key(label));
+        if has_label || self.task.public_ports().contains(&port) {
+            return String::new();
+        }
+        format!("; if that is intended, set the container label {label} to its ports or to none")
+    }
+
     /// Returns the ports that the task should listen on: the published and routed ports or, if
     /// there are none, the image's exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
-        let published = self.endpoint_ports();
-        let tcp_targets: BTreeSet<u16> = published
-            .iter()
-            .filter(|port| port.protocol() == Protocol::Tcp && port.target != 0)
-            .map(|port| port.target)
-            .chain(self.task.route_ports.iter().copied())
-            .filter_map(|port| u16::try_from(port).ok())
-            .collect();
+        let tcp_numbers = |ports: BTreeSet<ContainerPort>| -> BTreeSet<u16> {
+            let numbers = ports.into_iter().filter_map(|port| match port {
+                ContainerPort::Tcp(number) => u16::try_from(number).ok(),
+                ContainerPort::Udp(_) => None,
+            });
+            numbers.collect()
+        };
 
         // If the service publishes only UDP ports, the set is empty and the task is ready at once.
-        if !published.is_empty() || !tcp_targets.is_empty() {
-            return ExpectedPorts::Published(tcp_targets);
+        let public = self.task.public_ports();
+        if !self.endpoint_ports().is_empty() || !public.is_empty() {
+            return ExpectedPorts::Published(tcp_numbers(public));
         }
-
-        let reference = self.container_spec().map(|spec| spec.image.clone()).unwrap_or_default();
-        let Ok(image) = self.node.engine.images().get(&reference).await else {
-            return ExpectedPorts::Exposed(BTreeSet::new());
-        };
-        let names = image.config.exposed_ports.keys();
-        ExpectedPorts::Exposed(
-            names.filter_map(|name| name.strip_suffix("/tcp")?.parse().ok()).collect(),
-        )
+        ExpectedPorts::Exposed(tcp_numbers(self.exposed_ports().await))
     }
 
     /// Grants a singleton container the lease that it requires to start.

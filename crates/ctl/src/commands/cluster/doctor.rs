@@ -27,6 +27,7 @@ const EXIT_UNHEALTHY: u8 = 1;
 const MAX_REPETITIONS: usize = 3;
 /// Time after which the report is printed without log lines, which only supplement its problems.
 const LOGS_DEADLINE: Duration = Duration::from_secs(9);
+const NOT_PROBED: &str = "nodes, network paths and DNS: run 'swarmctl doctor' without a name";
 
 #[derive(Args, Debug)]
 pub struct DoctorFlags {
@@ -56,7 +57,7 @@ impl DoctorFlags {
             }
             None => {
                 output::line(match &self.reference {
-                    Some(reference) => format_selection(reference, &report.problems, &tails),
+                    Some(reference) => format_selection(reference, &report, &tails),
                     None => format_report(&report, &tails),
                 })?;
                 for note in &notes {
@@ -90,12 +91,15 @@ async fn diagnose_one(client: &Client, reference: &str) -> Result<Diagnosis> {
 
     let (problems, notes): (Vec<_>, Vec<_>) = problems.into_iter().partition(Problem::is_unhealthy);
     let notes = notes.iter().map(|note| format!("{}: {}", note.subject(), note.cause)).collect();
-    Ok(Diagnosis { report: DiagnoseResponse { problems, ..DiagnoseResponse::default() }, notes })
+    let skipped_checks = vec![NOT_PROBED.to_owned()];
+    let report = DiagnoseResponse { problems, skipped_checks, ..DiagnoseResponse::default() };
+    Ok(Diagnosis { report, notes })
 }
 
-fn format_selection(reference: &str, problems: &[Problem], tails: &LogTails) -> String {
-    let mut lines = vec![format!("{reference}: {}", describe_count(problems))];
-    lines.extend(problems.iter().map(|problem| tails.format(problem)));
+fn format_selection(reference: &str, report: &DiagnoseResponse, tails: &LogTails) -> String {
+    let mut lines = vec![format!("{reference}: {}", describe_count(&report.problems))];
+    lines.extend(report.problems.iter().map(|problem| tails.format(problem)));
+    lines.extend(report.skipped_checks.iter().map(|check| format!("not checked: {check}")));
     lines.join("\n")
 }
 

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::time::UnixTime;
 use swarm_api::{DeployOutcome, Service};
 use swarm_docker_types::display::{format_ago, without_digest};
 use swarm_rpc::GetServiceRequest;
@@ -16,8 +17,10 @@ use swarm_docker_types::history::versions;
 const COLUMNS: &[Column] = &[
     ("VERSION", "Version"),
     ("SINCE", "Since"),
+    ("AUTHOR", "Author"),
     ("IMAGE", "Image"),
     ("RESULT", "Result"),
+    ("DURATION", "Duration"),
     ("CHANGED", "Changed"),
     ("REASON", "Reason"),
 ];
@@ -47,9 +50,13 @@ fn rows(service: &Service, current: Option<&DeployOutcome>, now: SystemTime) -> 
     for version in versions(service) {
         let image = version.spec.container().map_or("", |container| &container.image);
         let outcome = service.outcome_of(version.number, current);
+        let started_at = version.active_since.map(UnixTime::from);
+        let duration = started_at.and_then(|time| outcome?.duration_since(time));
         let row = Record::new()
             .set("Version", version.number)
             .set("Since", format_ago(version.active_since.as_ref(), now))
+            .set("Author", version.author)
+            .set("Duration", duration.map(swarm_api::duration::format).unwrap_or_default())
             .set("Image", without_digest(image))
             .set("Digest", image.split_once('@').map_or("", |(_, digest)| digest))
             .set("Result", outcome.map_or("", |outcome| outcome.result().as_str()))

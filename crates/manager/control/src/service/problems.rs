@@ -30,12 +30,17 @@ pub const CRASH_LOOP: Kind = Kind::new(
     Severity::Error,
     "The tasks of a service or job have exited three times in a row.",
 );
+const RECURRING_CRASHES: Kind = Kind::new(
+    "recurring-crashes",
+    Severity::Warning,
+    "The tasks of a service have failed three times within a week, with long runs in between.",
+);
 pub const UPDATE_PAUSED: Kind = Kind::new(
     "update-paused",
     Severity::Error,
     "The update or rollback of a service is paused, because a new task has failed.",
 );
-const UPDATE_PENDING: Kind = Kind::new(
+pub const UPDATE_PENDING: Kind = Kind::new(
     "update-pending",
     Severity::Warning,
     "The update of a service makes no progress, because no node can run a new task.",
@@ -63,6 +68,7 @@ impl Check<View> for RunningTasks {
     fn kinds(&self) -> &'static [Kind] {
         &[
             CRASH_LOOP,
+            RECURRING_CRASHES,
             UPDATE_PAUSED,
             UPDATE_PENDING,
             UPDATE_ROLLED_BACK,
@@ -74,6 +80,7 @@ impl Check<View> for RunningTasks {
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             check_crash_loop(view, service, now, report);
+            check_recurring_crashes(view, service, now, report);
             check_update(view, service, now, report);
             check_pending_update(view, service, now, report);
             check_task_count(view, service, report);
@@ -97,6 +104,24 @@ fn check_crash_loop(view: &View, service: &Service, now: UnixTime, report: &mut 
         .add(&CRASH_LOOP, Object::of(service), cause, remedy)
         .log_of(&crash_loop.last.id)
         .redacted(format!("its tasks have exited {} times in a row", crash_loop.count));
+}
+
+fn check_recurring_crashes(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    // Failed runs of a job have their own problem.
+    if service.is_job() {
+        return;
+    }
+    let Some(crashes) = crash_loop::find_recurring(view, service, now) else { return };
+
+    let task = crashes.last;
+    let summary = format!("{} has failed {} times within a week", task.slot_name(), crashes.count);
+    let cause = format!("{summary}: {}", task.status_reason());
+    report
+        .add(&RECURRING_CRASHES, Object::of(service), cause, remedy::for_task(view, service, task))
+        .log_of(&task.id)
+        .redacted(summary)
+        .caused_by(&CRASH_LOOP, &service.id)
+        .caused_by(&SERVICE_DEGRADED, &service.id);
 }
 
 fn check_update(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
@@ -166,7 +191,7 @@ fn check_task_count(view: &View, service: &Service, report: &mut Report) {
     let is_done = status.rollout.is_some_and(|rollout| rollout.done >= rollout.total);
     let exited = outcome::last_failed(view, service).filter(|task| is_slot_down(view, task));
     let has_completed = exited.is_some_and(|task| task.state() == TaskState::Complete);
-    if is_done && has_completed && service.served_ports().is_empty() {
+    if is_done && has_completed && service.public_ports().is_empty() {
         return;
     }
 
@@ -254,7 +279,8 @@ impl Check<View> for JobRuns {
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
-        for service in view.all::<Service>().filter(|service| !is_one_off(service)) {
+        // The user who runs a one-off command sees its result.
+        for service in view.all::<Service>().filter(|service| !service.is_one_off()) {
             let Some(status) = &service.job_status else { continue };
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
                 let is_last = status.runs.last() == Some(run);
@@ -278,7 +304,7 @@ impl Check<View> for JobRuns {
 const DEPLOY_FAILED: Kind = Kind::new(
     "deploy-failed",
     Severity::Event,
-    "The update of a service was paused, or its tasks kept failing.",
+    "The update of a service was paused, or its tasks kept failing or found no node.",
 )
 .notifies(EventType::DeployFailed);
 const SERVICE_ROLLED_BACK: Kind =
@@ -320,18 +346,21 @@ impl Check<View> for Deployments {
 fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<String> {
     // A run that has ended has a separate notification.
     let has_run_ended = service.latest_run().is_some_and(|run| run.state() != RunState::Active);
-    let has_failed_task = view.tasks_by_service(service.id()).any(Task::has_failed);
-    if has_run_ended || !(has_failed_task || service.is_update_paused()) {
+    if has_run_ended || service.is_one_off() {
+        return None;
+    }
+
+    let has_failed_task =
+        service.schedule().is_none() && view.tasks_by_service(service.id()).any(Task::has_failed);
+    let may_have_failed = has_failed_task
+        || service.is_update_paused()
+        || outcome::unplaced_task(view, service, now).is_some();
+    if !may_have_failed {
         return None;
     }
 
     let outcome = outcome::of_service(view, service, now);
     (outcome.result() == DeployResult::Failed).then_some(outcome.reason)
-}
-
-/// The user who runs a one-off command sees its result.
-fn is_one_off(service: &Service) -> bool {
-    service.is_job() && service.labels().is_some_and(swarm_api::one_off::is_one_off)
 }
 
 fn remedy(service: &Service) -> String {

@@ -1,6 +1,7 @@
 //! Selects the remedy for a failed task from what is known about it.
 
 use swarm_api::object::Stored;
+use swarm_api::readiness::ContainerPort;
 use swarm_api::stack::stack_of;
 use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{Service, Task, TaskState, size};
@@ -43,15 +44,16 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
 }
 
 /// Returns the required port for which the task has waited in vain until its deadline.
-fn missed_port(task: &Task) -> Option<u32> {
+fn missed_port(task: &Task) -> Option<ContainerPort> {
     let created_at = UnixTime::from(task.meta?.created_at?);
     let ended_at = UnixTime::from(task.status.as_ref()?.timestamp?);
-    if ended_at < created_at + to_std(task.ready_timeout.as_ref()?) {
+    let deadline = created_at + to_std(task.ready_timeout.as_ref()?);
+    if task.running_since.is_some() || ended_at < deadline {
         return None;
     }
 
-    let sockets = task.listening()?;
-    task.required_ports.iter().copied().find(|port| !sockets.accepts(*port))
+    let open = task.listening().map(|sockets| sockets.open_ports()).unwrap_or_default();
+    task.ready_ports().into_iter().find(|port| !open.contains(port))
 }
 
 /// Returns the remedy for a task whose processes were killed for lack of memory.

@@ -26,7 +26,11 @@ const CPU_THROTTLED: Kind = Kind::new(
 );
 const MOUNT_FULL: Kind =
     Kind::new("mount-full", Severity::Error, "A volume or another mount of a task is full.");
-
+const MOUNT_UNRESPONSIVE: Kind = Kind::new(
+    "mount-unresponsive",
+    Severity::Error,
+    "A network filesystem that a task mounts has not responded for ten seconds.",
+);
 const PEER_ON_OTHER_NETWORK: Kind = Kind::new(
     "peer-on-other-network",
     Severity::Warning,
@@ -38,7 +42,7 @@ pub struct Applications;
 
 impl Check<View> for Applications {
     fn kinds(&self) -> &'static [Kind] {
-        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL, PEER_ON_OTHER_NETWORK]
+        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL, MOUNT_UNRESPONSIVE, PEER_ON_OTHER_NETWORK]
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
@@ -55,37 +59,18 @@ impl Check<View> for Applications {
             check_memory(service, &tasks, report);
             check_cpu(service, &tasks, report);
             check_mounts(service, &tasks, report);
+            check_network_mounts(service, &tasks, report);
             check_names(view, service, &tasks, report);
         }
     }
 }
 
 fn check_ports(service: &Service, tasks: &[&Task], report: &mut Report) {
-    let ports = service.served_ports();
-
-    // The ports belong to the current spec, which an old task need not serve.
-    for task in tasks.iter().filter(|task| service.is_current_task(task)) {
-        let Some(sockets) = task.listening() else { continue };
-        let Some(&port) = ports.iter().find(|port| sockets.rejects(**port)) else { continue };
-
-        let source =
-            if service.routed_ports().contains(&port) { "route" } else { "published port" };
-        let cause = format!(
-            "{} does not listen on port {port} for its {source}: it listens on {}",
-            task.slot_name(),
-            sockets.describe()
-        );
-        let remedy = if sockets.is_loopback_only(port) {
-            format!("make the application listen on 0.0.0.0:{port} instead of localhost")
-        } else {
-            format!("correct the {source}, or make the application listen on 0.0.0.0:{port}")
-        };
-        report
-            .add(&PORT_CLOSED, Object::of(service), cause, remedy)
-            .log_of(&task.id)
-            .caused_by(&CRASH_LOOP, &service.id);
-        return;
-    }
+    let Some(closed) = service.closed_port(tasks.iter().copied()) else { return };
+    report
+        .add(&PORT_CLOSED, Object::of(service), closed.to_string(), closed.remedy())
+        .log_of(&closed.task.id)
+        .caused_by(&CRASH_LOOP, &service.id);
 }
 
 fn check_memory(service: &Service, tasks: &[&Task], report: &mut Report) {
@@ -130,6 +115,22 @@ fn check_mounts(service: &Service, tasks: &[&Task], report: &mut Report) {
             .add(&MOUNT_FULL, Object::of(service), cause, "free space in it, or enlarge it")
             .log_of(&task.id)
             .redacted(format!("a mount of {} is full", task.slot_name()));
+        return;
+    }
+}
+
+fn check_network_mounts(service: &Service, tasks: &[&Task], report: &mut Report) {
+    for task in tasks {
+        let path = task.observations().map_or("", |seen| &seen.unresponsive_mount);
+        if path.is_empty() {
+            continue;
+        }
+
+        let cause = format!("the mount {path} of {} does not respond", task.slot_name());
+        let remedy = "check its file server, and the network between the server and the node";
+        report
+            .add(&MOUNT_UNRESPONSIVE, Object::of(service), cause, remedy)
+            .redacted(format!("a mount of {} does not respond", task.slot_name()));
         return;
     }
 }

@@ -17,9 +17,9 @@ use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, follow, network, query, state};
+use super::{diff, follow, manifest, network, query, state};
 use crate::context::ControlContext;
-use crate::operator::ownership::{members, stack_name};
+use crate::operator::ownership::stack_name;
 use crate::service;
 use crate::service::declarative::ServiceApplier;
 use crate::{operator, sops};
@@ -314,7 +314,7 @@ fn write_services(
 ) -> Result<(), ApiError> {
     let before = writer.tx.view().clone();
     let names: BTreeSet<&str> = services.iter().map(|(service, _)| service.name()).collect();
-    for service in members::<Service>(&before, writer.stack) {
+    for service in manifest::declared_services(&before, writer.stack) {
         if prune && !names.contains(service.name()) {
             writer.tx.remove::<Service>(service.id())?;
         }
@@ -367,7 +367,7 @@ fn earlier_result(context: &ControlContext, stack: &str) -> StackResult {
         };
 
     let mut services = Vec::new();
-    for service in members::<Service>(&view, stack) {
+    for service in manifest::declared_services(&view, stack) {
         let change = changes
             .iter()
             .find(|change| change.kind() == Kind::Service && change.name == service.name());

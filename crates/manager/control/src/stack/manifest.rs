@@ -14,6 +14,12 @@ use crate::in_use;
 use crate::operator::ownership::{members, stack_name};
 use crate::service::canonical::without_empty_sections;
 
+/// Returns the services of a stack without its one-off commands. A deployment must not prune those,
+/// and a rollback must not run them again.
+pub fn declared_services<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+    members::<Service>(view, stack).filter(|service| !service.is_one_off())
+}
+
 /// Returns the stack's services, the networks, secrets and configs of the stack that they use, and
 /// the secrets and configs with the IDs `declared_files`.
 pub fn capture<'a>(
@@ -21,9 +27,7 @@ pub fn capture<'a>(
     stack: &'a str,
     declared_files: impl Iterator<Item = &'a str>,
 ) -> StackManifest {
-    let mut services: Vec<&Service> = members(view, stack).collect();
-    // A one-off command is not part of the stack's state. A rollback would run it again.
-    services.retain(|service| !service.labels().is_some_and(one_off::is_one_off));
+    let mut services: Vec<&Service> = declared_services(view, stack).collect();
     services.sort_by_key(|service| service.name());
 
     let mut file_ids: BTreeSet<&str> = declared_files.collect();

@@ -6,6 +6,7 @@
 //! ```text
 //!               ┌─▶ Succeeded ◀─┐ it recovers, or starts to crash
 //!  Deploying ───┼─▶ Failed ◀────┘ within the probation period
+//!               ├─▶ Scheduled   (until its jobs have run, and then Succeeded or Failed)
 //!               ├─▶ RolledBack  (also from Failed)
 //!               └─▶ Superseded
 //! ```
@@ -59,13 +60,15 @@ pub fn current<'v>(view: &'v View, stack: &'v Stack, now: UnixTime) -> Cow<'v, S
 /// Returns whether the outcome of the latest revision can still change.
 fn is_open(latest: &StackRevision, now: UnixTime) -> bool {
     match latest.result() {
-        DeployResult::Deploying | DeployResult::Failed => true,
-        DeployResult::Succeeded => {
-            let finished_at = latest.outcome.as_ref().and_then(|outcome| outcome.finished_at);
-            finished_at.is_some_and(|time| now < UnixTime::from(time) + PROBATION)
-        }
+        DeployResult::Deploying | DeployResult::Failed | DeployResult::Scheduled => true,
+        DeployResult::Succeeded => is_on_probation(latest, now),
         DeployResult::Unknown | DeployResult::RolledBack | DeployResult::Superseded => false,
     }
+}
+
+fn is_on_probation(latest: &StackRevision, now: UnixTime) -> bool {
+    let finished_at = latest.outcome.as_ref().and_then(|outcome| outcome.finished_at);
+    finished_at.is_some_and(|time| now < UnixTime::from(time) + PROBATION)
 }
 
 /// Returns the outcome of the latest revision, or `None` if the stored one still applies.
@@ -80,13 +83,8 @@ fn next_outcome(
     }
 
     let stored = latest.result();
-    if stored == DeployResult::Succeeded {
-        let crashing = manifest.services.iter().filter(|declared| {
-            let service = view.by_name::<Service>(declared.name());
-            service.is_some_and(|service| crash_loop::find(view, service, now).is_some())
-        });
-        let mut outcomes = crashing.map(|declared| of_member(view, declared, now));
-        return outcomes.find(|outcome| outcome.result() == DeployResult::Failed);
+    if stored.has_worked() {
+        return late_outcome(view, latest, manifest, now);
     }
 
     let outcomes = manifest.services.iter().map(|declared| of_member(view, declared, now));
@@ -107,6 +105,43 @@ fn next_outcome(
     let finished_at = outcome.finished_at.map_or(created_at, UnixTime::from).max(created_at);
     outcome.finished_at = Some(finished_at.into());
     Some(outcome)
+}
+
+/// Like [`next_outcome`], for a revision whose services have converged. The loss of a node or a
+/// separate update no longer affects it.
+fn late_outcome(
+    view: &View,
+    latest: &StackRevision,
+    manifest: &StackManifest,
+    now: UnixTime,
+) -> Option<DeployOutcome> {
+    let mut has_closed_port = false;
+    for declared in &manifest.services {
+        let Some(service) = view.by_name::<Service>(declared.name()) else { continue };
+        has_closed_port |= service.closed_port(view.tasks_by_service(service.id())).is_some();
+
+        if is_on_probation(latest, now) && crash_loop::find(view, service, now).is_some() {
+            let outcome = of_member(view, declared, now);
+            if outcome.result() == DeployResult::Failed {
+                return Some(outcome);
+            }
+        }
+    }
+
+    let finished_at = latest.outcome.as_ref()?.finished_at;
+    let succeeded = DeployOutcome { finished_at, ..DeployOutcome::new(DeployResult::Succeeded) };
+    if latest.result() == DeployResult::Succeeded {
+        // The warning about a closed port ends when a slow application has opened it.
+        return (!latest.reason().is_empty() && !has_closed_port).then_some(succeeded);
+    }
+
+    let jobs = manifest.services.iter().filter(|declared| declared.schedule().is_some());
+    let outcome = combine(jobs.map(|declared| of_member(view, declared, now)));
+    match outcome.result() {
+        DeployResult::Succeeded => Some(succeeded),
+        DeployResult::Failed => Some(outcome),
+        _ => None,
+    }
 }
 
 /// Returns the outcome of one service of a revision, with the service's name in the reason.
@@ -147,19 +182,31 @@ fn runs_declared_tasks(view: &View, service: &Service, declared: &Service) -> bo
     actual.task_spec() == declared.task_spec() && actual.ports() == declared.ports()
 }
 
-/// Returns the most severe outcome, and among those the one that has finished last.
+/// Returns the most severe outcome. Among those, it prefers one with a reason, and then the one that
+/// has finished last. A success has the time of the last service.
 fn combine(outcomes: impl Iterator<Item = DeployOutcome>) -> DeployOutcome {
+    let finished_at = |outcome: &DeployOutcome| outcome.finished_at.map(UnixTime::from);
     let rank = |outcome: &DeployOutcome| {
         let severity = match outcome.result() {
             DeployResult::Unknown | DeployResult::Succeeded => 0,
-            DeployResult::Deploying => 1,
-            DeployResult::Superseded => 2,
-            DeployResult::Failed => 3,
-            DeployResult::RolledBack => 4,
+            DeployResult::Scheduled => 1,
+            DeployResult::Deploying => 2,
+            DeployResult::Superseded => 3,
+            DeployResult::Failed => 4,
+            DeployResult::RolledBack => 5,
         };
-        (severity, outcome.finished_at.map(UnixTime::from), !outcome.reason.is_empty())
+        (severity, !outcome.reason.is_empty(), finished_at(outcome))
     };
-    outcomes.max_by_key(rank).unwrap_or_else(|| DeployOutcome::new(DeployResult::Succeeded))
+
+    let outcomes: Vec<DeployOutcome> = outcomes.collect();
+    let last_finished_at = outcomes.iter().filter_map(finished_at).max();
+    let worst = outcomes.into_iter().max_by_key(rank);
+
+    let mut combined = worst.unwrap_or_else(|| DeployOutcome::new(DeployResult::Succeeded));
+    if combined.result().has_worked() {
+        combined.finished_at = last_finished_at.map(Into::into);
+    }
+    combined
 }
 
 /// Stores the outcome of each stack's latest revision when its result changes.
@@ -210,6 +257,10 @@ impl Controller for OutcomeRecorder {
 fn with_new_result(view: &View, id: &Id<Stack>, now: UnixTime) -> Option<Stack> {
     let stored = view.get::<Stack>(id)?;
     let updated = current(view, stored, now);
-    let has_changed = updated.revisions.last()?.result() != stored.revisions.last()?.result();
+    let (old, new) = (stored.revisions.last()?, updated.revisions.last()?);
+
+    // The reason of a revision in progress changes too often to be stored.
+    let has_new_warning = new.result() == DeployResult::Succeeded && new.reason() != old.reason();
+    let has_changed = new.result() != old.result() || has_new_warning;
     has_changed.then(|| updated.into_owned())
 }

@@ -11,7 +11,7 @@ use swarm_raft_store::View;
 use super::outcome;
 use crate::operator::quota;
 use crate::service::problems::{
-    CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, remedy_for,
+    CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING, remedy_for,
 };
 
 pub const REVISION_FAILED: Kind = Kind::new(
@@ -51,7 +51,7 @@ fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
         .since(failed.finished_at)
         .log_of(&failed.task_id)
         .redacted(summary);
-    for kind in [CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED] {
+    for kind in [CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING] {
         entry = entry.caused_by(&kind, &failed.service_id);
     }
 }

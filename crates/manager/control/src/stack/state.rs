@@ -6,10 +6,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Config, Network, Secret, Service, Stack};
+use swarm_api::{Config, Network, Secret, Stack};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::redacted_spec;
 
+use super::manifest::declared_services;
 use crate::operator::ownership::members;
 
 /// Returns the identifier of the stack's state. Fails if `expected` is set and differs from it.
@@ -30,7 +31,7 @@ fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
 
     let mut parts = Vec::new();
-    for service in members::<Service>(view, stack) {
+    for service in declared_services(view, stack) {
         let visible = service.spec.as_ref().map(redacted_spec).unwrap_or_default();
         parts.push(hash((&service.id, service.spec_version, visible.encode_to_vec())));
     }

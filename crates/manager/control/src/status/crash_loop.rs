@@ -10,6 +10,8 @@ use swarm_raft_store::View;
 pub const CRASH_LOOP_FAILURES: u32 = 3;
 /// A task that fails after a longer run is not part of a loop.
 const MAX_RUN: Duration = Duration::from_secs(30 * 60);
+/// Time for which a crash counts toward recurring crashes.
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A loop has ended once a task has run for this long, and for twice as long as those that failed.
 const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
 /// A process that exits with 0 within this time has done no work, unless a longer restart delay
@@ -38,12 +40,29 @@ impl CrashLoop<'_> {
 
 /// Returns the first crash loop among the tasks that have the current spec.
 pub fn find<'v>(view: &'v View, service: &Service, now: UnixTime) -> Option<CrashLoop<'v>> {
+    find_in_slots(view, service, |tasks| in_slot(service, tasks, now))
+}
+
+/// Like [`find`], for crashes that can be hours or days apart, as with a memory leak.
+pub fn find_recurring<'v>(
+    view: &'v View,
+    service: &Service,
+    now: UnixTime,
+) -> Option<CrashLoop<'v>> {
+    find_in_slots(view, service, |tasks| recurring_in_slot(tasks, now))
+}
+
+fn find_in_slots<'v>(
+    view: &'v View,
+    service: &Service,
+    find: impl Fn(&[&'v Task]) -> Option<CrashLoop<'v>>,
+) -> Option<CrashLoop<'v>> {
     let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
     if !tasks().any(Task::is_terminal) {
         return None;
     }
 
-    slot::group(tasks()).values().find_map(|tasks| in_slot(service, tasks, now))
+    slot::group(tasks()).values().find_map(|tasks| find(tasks))
 }
 
 /// `tasks` starts with the current task of the slot, followed by older ones.
@@ -61,10 +80,34 @@ fn in_slot<'v>(service: &Service, tasks: &[&'v Task], now: UnixTime) -> Option<C
     let retained = u32::try_from(crashed.len()).unwrap_or(u32::MAX);
     let count = retained.max(current.consecutive_failures + u32::from(current.has_failed()));
 
+    let is_looping = count >= CRASH_LOOP_FAILURES && !is_stable(current, &crashed, now);
+    is_looping.then_some(CrashLoop { last, count })
+}
+
+/// `tasks` is ordered as for [`in_slot`].
+fn recurring_in_slot<'v>(tasks: &[&'v Task], now: UnixTime) -> Option<CrashLoop<'v>> {
+    let current = *tasks.first()?;
+    let is_recent_crash = |task: &&Task| {
+        let ended_at = task.status.as_ref().and_then(|status| status.timestamp);
+        let is_recent = ended_at.is_some_and(|time| now < UnixTime::from(time) + RECURRENCE_WINDOW);
+        has_exited(task) && task.has_failed() && is_recent
+    };
+    let crashed: Vec<&Task> = tasks.iter().copied().filter(is_recent_crash).collect();
+    let last = *crashed.first()?;
+
+    let count = u32::try_from(crashed.len()).unwrap_or(u32::MAX);
+    let is_recurring = count >= CRASH_LOOP_FAILURES
+        && current.should_run()
+        && crashed.iter().any(|task| run_time(task, now) > MAX_RUN)
+        && !is_stable(current, &crashed, now);
+    is_recurring.then_some(CrashLoop { last, count })
+}
+
+/// Returns whether `current` has clearly outlived the tasks that have `crashed` before it.
+fn is_stable(current: &Task, crashed: &[&Task], now: UnixTime) -> bool {
     let longest_run = crashed.iter().map(|task| run_time(task, now)).max().unwrap_or_default();
-    let is_stable = current.state() == TaskState::Running
-        && run_time(current, now) >= MIN_STABLE_RUN.max(longest_run * 2);
-    (count >= CRASH_LOOP_FAILURES && !is_stable).then_some(CrashLoop { last, count })
+    current.state() == TaskState::Running
+        && run_time(current, now) >= MIN_STABLE_RUN.max(longest_run * 2)
 }
 
 /// Returns whether the task has ended without being stopped by the managers or by its node.

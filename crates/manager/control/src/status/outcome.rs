@@ -5,18 +5,19 @@ use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
 use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{
-    DeployOutcome, DeployResult, Service, Task, TaskState, UpdateState, defaults, sanitize,
+    DeployOutcome, DeployResult, JobRun, RunState, Service, Task, TaskState, UpdateState, defaults,
+    sanitize, slot,
 };
 use swarm_raft_store::View;
 
 use super::{crash_loop, service_status};
+use crate::service::problems::awaited_services;
 
 /// Returns the outcome of the spec that the service has now. After an automatic rollback, that is
 /// the restored spec; see [`of_rolled_back`] for the one that has failed.
 pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcome {
-    // The runs of a cron job are not part of its deployment.
     if service.schedule().is_some() {
-        return DeployOutcome::new(DeployResult::Succeeded);
+        return of_scheduled_job(view, service, now);
     }
 
     let status = service_status(view, service);
@@ -33,8 +34,8 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
         };
         return failure(service, reason, task, now);
     }
-    if let Some(crash_loop) = crash_loop::find(view, service, now) {
-        return failure(service, crash_loop.describe(), Some(crash_loop.last), now);
+    if let Some(failed) = failure_to_run(view, service, now) {
+        return failed;
     }
 
     let has_converged = matches!(rollout.state(), State::Converged | State::RolledBack)
@@ -42,12 +43,100 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
     let finished_at = monitored_until(view, service);
     if has_converged && finished_at.is_none_or(|time| time <= now) {
         let finished_at = finished_at.map(Into::into);
-        return DeployOutcome { finished_at, ..DeployOutcome::new(DeployResult::Succeeded) };
+        // As in Docker, a service may publish a port that it does not use.
+        let closed = service.closed_port(view.tasks_by_service(service.id()));
+        let reason = closed.map(|closed| closed.to_string()).unwrap_or_default();
+        return DeployOutcome { finished_at, reason, ..DeployOutcome::new(DeployResult::Succeeded) };
     }
 
     let error = status.errors.into_iter().next();
     let reason = error.map_or(rollout.reason, |error| error.message);
     DeployOutcome { reason, ..DeployOutcome::new(DeployResult::Deploying) }
+}
+
+/// Like [`of_service`], for the service's history. A success has a time only if the service still
+/// shows when its deployment ended, because restarts and scaling overwrite that.
+pub fn of_version(view: &View, service: &Service, now: UnixTime) -> DeployOutcome {
+    let mut outcome = of_service(view, service, now);
+
+    let replaced = service.history.last().and_then(|revision| revision.spec.as_ref());
+    let is_last_change = replaced == service.previous_spec.as_ref()
+        && service.dependency_restart_version != Some(service.spec_version);
+    let has_end_time = service.is_job() || service.update_status.is_some();
+    let has_first_tasks =
+        replaced.is_none() && !view.tasks_by_service(service.id()).any(Task::is_terminal);
+
+    let is_exact = is_last_change && (has_end_time || has_first_tasks);
+    if outcome.result() == DeployResult::Succeeded && !is_exact {
+        outcome.finished_at = None;
+    }
+    outcome
+}
+
+/// Judges a scheduled job by the runs of its current version. One complete run shows that the
+/// version works, and later failures are problems of the job.
+fn of_scheduled_job(view: &View, service: &Service, now: UnixTime) -> DeployOutcome {
+    let deployed_at = service.history.last().and_then(|revision| revision.replaced_at);
+    let deployed_at = deployed_at.map(UnixTime::from);
+    let all_runs = service.job_status.iter().flat_map(|status| &status.runs);
+    let runs: Vec<&JobRun> =
+        all_runs.filter(|run| run.started_at.map(UnixTime::from) >= deployed_at).collect();
+
+    if runs.iter().any(|run| run.state() == RunState::Complete) {
+        return DeployOutcome::new(DeployResult::Succeeded);
+    }
+    if let Some(run) = runs.iter().rfind(|run| run.state() == RunState::Failed) {
+        let reason = format!("job failed: {}", run.message);
+        return failure(service, reason, last_failed(view, service), now);
+    }
+    if !runs.is_empty()
+        && let Some(failed) = failure_to_run(view, service, now)
+    {
+        return failed;
+    }
+
+    let reason = "no run has completed yet".to_owned();
+    DeployOutcome { reason, ..DeployOutcome::new(DeployResult::Scheduled) }
+}
+
+/// Returns the failure of a service whose tasks keep exiting or find no node.
+fn failure_to_run(view: &View, service: &Service, now: UnixTime) -> Option<DeployOutcome> {
+    if let Some(crash_loop) = crash_loop::find(view, service, now) {
+        return Some(failure(service, crash_loop.describe(), Some(crash_loop.last), now));
+    }
+
+    let (task, deadline) = unplaced_task(view, service, now)?;
+    let reason = format!("{} cannot be scheduled: {}", task.slot_name(), task.status_reason());
+    let no_log = None;
+    Some(failure(service, reason, no_log, deadline))
+}
+
+/// Returns a task that has found no node within the ready timeout, and the end of that timeout. If
+/// the spec has run in its slot before, the cause is the cluster and not the deployment.
+pub fn unplaced_task<'v>(
+    view: &'v View,
+    service: &Service,
+    now: UnixTime,
+) -> Option<(&'v Task, UnixTime)> {
+    let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
+    let is_pending = |task: &Task| task.should_run() && task.state() == TaskState::Pending;
+    if !tasks().any(is_pending) || !awaited_services(view, service).is_empty() {
+        return None;
+    }
+    // The tasks of a job may take turns.
+    if service.is_job() && tasks().any(|task| task.running_since.is_some()) {
+        return None;
+    }
+
+    for in_slot in slot::group(tasks()).values() {
+        let [task] = in_slot[..] else { continue };
+        let Some(created_at) = task.meta.and_then(|meta| meta.created_at) else { continue };
+        let deadline = UnixTime::from(created_at) + service.ready_timeout();
+        if is_pending(task) && deadline <= now {
+            return Some((task, deadline));
+        }
+    }
+    None
 }
 
 /// Returns the outcome of the spec from which the service is or was last rolled back, unless it has
@@ -82,6 +171,7 @@ pub fn last_failed<'v>(view: &'v View, service: &Service) -> Option<&'v Task> {
     })
 }
 
+/// Returns a failure at the time at which `task` has ended or, without one, at `now`.
 fn failure(
     service: &Service,
     mut reason: String,
@@ -89,10 +179,11 @@ fn failure(
     now: UnixTime,
 ) -> DeployOutcome {
     sanitize::truncate_middle(&mut reason, sanitize::MAX_MESSAGE_LEN);
+    let ended_at = task.and_then(|task| task.status.as_ref()?.timestamp);
     DeployOutcome {
         result: DeployResult::Failed.into(),
         reason,
-        finished_at: Some(now.into()),
+        finished_at: Some(ended_at.unwrap_or_else(|| now.into())),
         service_id: service.id.clone(),
         task_id: task.map(|task| task.id.clone()).unwrap_or_default(),
     }

@@ -96,6 +96,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         depends_on,
         route_ports,
         required_ports,
+        required_udp_ports,
         ready_timeout,
         wakeable,
         canary,
@@ -122,6 +123,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *depends_on == old.depends_on
         && *route_ports == old.route_ports
         && *required_ports == old.required_ports
+        && *required_udp_ports == old.required_udp_ports
         && *ready_timeout == old.ready_timeout
         && *wakeable == old.wakeable
         && *canary == old.canary

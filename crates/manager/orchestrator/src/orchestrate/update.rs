@@ -16,7 +16,6 @@
 
 pub(super) mod canary;
 mod outcome;
-mod readiness;
 mod routes;
 mod slot;
 mod status;
@@ -36,6 +35,7 @@ use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 use crate::slot::new_task::{create_task, retry_replacement};
 use crate::slot::node_condition::NodeCondition;
+use crate::slot::readiness::require_served_ports;
 use crate::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{is_prepared, is_stop_first, self_terminated, status_time};
@@ -326,7 +326,7 @@ impl<'s> RollingUpdate<'s> {
             None => create_task(pass, self.service, &slot.slot, TaskState::Ready),
         };
         if let Some(id) = created {
-            readiness::require_served_ports(pass, self.service, &id, &slot.old_tasks);
+            require_served_ports(pass, self.service, &id, &slot.old_tasks);
         }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::id::{Id, IdBuf};
+use swarm_api::id::IdBuf;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
 };
 
 use super::node_condition::may_be_running;
+use super::readiness::inherit_required_ports;
 use super::restart_policy::{RestartCounts, restart_delay};
 use super::up_to_date::matches_spec;
 use super::{Slot, status_time, target_state};
@@ -152,19 +153,4 @@ pub(crate) fn replace_task(
         task.set_docker_socket(docker_socket);
     });
     Some(id)
-}
-
-/// Passes on the required ports of a task that has never run. Otherwise, a release that does not
-/// listen would receive connections after its first restart.
-fn inherit_required_ports(pass: &mut Pass<'_>, service: &Service, old: &Task, id: &Id<Task>) {
-    if old.required_ports.is_empty() || old.running_since.is_some() {
-        return;
-    }
-
-    let served = service.served_ports();
-    let ports = old.required_ports.iter().copied().filter(|port| served.contains(port));
-    pass.edit_task(id, |task| {
-        task.required_ports = ports.collect();
-        task.ready_timeout = old.ready_timeout;
-    });
 }

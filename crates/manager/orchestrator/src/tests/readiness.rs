@@ -1,9 +1,92 @@
 //! Tests for the evidence that an update requires of its new tasks.
 
-use swarm_api::{FailureAction, ListeningSockets, RestartCondition, TaskObservations, UpdateOrder};
+use swarm_api::{
+    DeployOutcome, DeployResult, FailureAction, ListeningSockets, NetworkAttachmentConfig,
+    RestartCondition, Revision, TaskObservations, UpdateOrder,
+};
 
 use super::updates::one_by_one;
 use super::*;
+
+/// Makes the tasks of `web` listen on `addresses`, of which those of UDP end with `/udp`.
+fn report_sockets(world: &mut World, addresses: &[&str]) {
+    let mut sockets = ListeningSockets::default();
+    for address in addresses {
+        match address.strip_suffix("/udp") {
+            Some(address) => sockets.udp_addresses.push(address.to_owned()),
+            None => sockets.addresses.push((*address).to_owned()),
+        }
+    }
+
+    for task in world.active_tasks("web") {
+        world.edit::<Task>(&task.id, |task| {
+            task.status.as_mut().unwrap().observations =
+                Some(TaskObservations { listening: Some(sockets.clone()), ..Default::default() });
+        });
+    }
+}
+
+/// Returns a service without published ports, whose task listens on 5432 and 53/udp.
+fn backend() -> World {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |spec| {
+        let network = NetworkAttachmentConfig { target: "bridge".into(), ..Default::default() };
+        spec.task.as_mut().unwrap().networks.push(network);
+    });
+    world.converge();
+    report_sockets(&mut world, &["0.0.0.0:5432", "0.0.0.0:53/udp"]);
+    world
+}
+
+/// Returns the required ports of the newest task.
+fn required_ports(world: &mut World) -> Vec<String> {
+    world.run_passes();
+    let newest = world.tasks("web").into_iter().max_by_key(|task| task.created_index()).unwrap();
+    newest.ready_ports().iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn internal_ports_remain_required_after_a_release_that_never_ran() {
+    let mut world = backend();
+    let first = world.tasks("web").remove(0);
+    world.set_image("web", "app:2");
+    assert_eq!(required_ports(&mut world), ["5432", "53/udp"]);
+
+    world.edit::<Task>(&first.id, |task| {
+        task.set_desired_state(TaskState::Shutdown);
+        task.status.as_mut().unwrap().set_state(TaskState::Shutdown);
+    });
+    world.set_image("web", "app:3");
+    assert_eq!(required_ports(&mut world), ["5432", "53/udp"]);
+    assert_eq!(world.tasks("web").len(), 3);
+}
+
+#[test]
+fn label_replaces_the_required_ports() {
+    for (value, expected) in [("9000", &["9000"][..]), ("none", &[][..])] {
+        let mut world = backend();
+        world.set_image("web", "app:2");
+        world.edit::<Service>("web", |service| {
+            let template = service.spec.as_mut().unwrap().task.as_mut().unwrap();
+            let labels = &mut template.container.as_mut().unwrap().labels;
+            labels.insert(swarm_api::readiness::LABEL.into(), value.into());
+        });
+        assert_eq!(required_ports(&mut world), expected);
+    }
+}
+
+#[test]
+fn version_that_has_worked_need_not_serve_the_ports_of_a_later_one() {
+    let mut world = backend();
+    world.set_image("web", "app:0");
+    world.edit::<Service>("web", |service| {
+        let outcome = Some(DeployOutcome::new(DeployResult::Succeeded));
+        let spec = service.spec.clone();
+        service.history.insert(0, Revision { spec, outcome, ..Revision::default() });
+    });
+    assert_eq!(required_ports(&mut world), [""; 0]);
+    assert_eq!(world.tasks("web").len(), 2);
+}
 
 /// Returns the new task after `change` to a service that publishes the container ports 80 and 81,
 /// and whose task listens on `addresses`.
@@ -14,12 +97,7 @@ fn replacement(addresses: &[&str], change: impl Fn(&mut ServiceSpec) + Sync) -> 
         publish_port(spec, 81, 8081);
     });
     world.converge();
-    world.edit::<Task>(&world.tasks("web")[0].id, |task| {
-        let addresses = addresses.iter().map(ToString::to_string).collect();
-        let listening = Some(ListeningSockets { addresses, truncated: false });
-        task.status.as_mut().unwrap().observations =
-            Some(TaskObservations { listening, ..Default::default() });
-    });
+    report_sockets(&mut world, addresses);
 
     world.set_image("web", "app:2");
     world.edit::<Service>("web", |service| change(service.spec.as_mut().unwrap()));

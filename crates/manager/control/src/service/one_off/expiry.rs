@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{Service, TaskState, one_off};
+use swarm_api::{Service, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, StoreError, View};
@@ -26,11 +25,11 @@ impl Controller for OneOffExpiry {
     const NAME: &'static str = "one-off-expiry";
 
     fn is_relevant(change: &Change) -> bool {
-        change.object::<Service>().is_some_and(is_one_off)
+        change.object::<Service>().is_some_and(Service::is_one_off)
     }
 
     fn inputs(&self, view: &View) -> Jobs<bool> {
-        Jobs::with_input(Some(view.all::<Service>().any(is_one_off)))
+        Jobs::with_input(Some(view.all::<Service>().any(Service::is_one_off)))
     }
 
     async fn run(&self, _key: &str, has_jobs: bool) -> Result<Next, JobError> {
@@ -51,12 +50,8 @@ impl Controller for OneOffExpiry {
     }
 }
 
-fn is_one_off(service: &Service) -> bool {
-    service.is_job() && service.labels().is_some_and(one_off::is_one_off)
-}
-
 fn is_expired(view: &View, job: &Service, now: UnixTime) -> bool {
-    if !is_one_off(job) {
+    if !job.is_one_off() {
         return false;
     }
 

@@ -12,7 +12,7 @@ use swarm_problem::Check;
 use swarm_problem::list::root_causes;
 
 use super::*;
-use crate::service::problems::RunningTasks;
+use crate::service::problems::{Deployments, RunningTasks};
 use crate::service::symptoms::Applications;
 use crate::stack::outcome::OutcomeRecorder;
 use crate::stack::problems::FailedRevisions;
@@ -82,6 +82,8 @@ fn run(test: impl Future<Output = ()>) {
     runtime.block_on(tokio::task::unconstrained(test));
 }
 
+/// In seconds.
+const HOUR: u32 = 3600;
 const ROLL_BACK: FailureAction = FailureAction::FailureRollback;
 const PAUSE: FailureAction = FailureAction::FailurePause;
 
@@ -171,6 +173,75 @@ fn crash_loop_is_one_problem_while_the_task_is_up_and_ends_with_a_long_run() {
 }
 
 #[test]
+fn crashes_that_are_hours_apart_are_reported_until_a_much_longer_run() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+        for _ in 0..3 {
+            shop.advance(5 * HOUR).await;
+            assert_eq!(shop.codes(), [""; 0]);
+            shop.world.report_state(&shop.running_task().id, TaskState::Failed);
+            shop.advance(25).await;
+        }
+        assert_eq!(shop.codes(), ["recurring-crashes"]);
+
+        shop.advance(11 * HOUR).await;
+        assert_eq!(shop.codes(), [""; 0]);
+    });
+}
+
+#[test]
+fn revision_that_finds_no_node_fails_and_notifies() {
+    run(async {
+        let mut shop = Shop::new();
+        let stack = shop_with(|stack| {
+            let template = web(stack).task.as_mut().unwrap();
+            template.placement.get_or_insert_default().constraints = vec!["node.id==none".into()];
+        });
+        deploy(&shop.context, stack).await.unwrap();
+        let events = |shop: &Shop| Deployments.problems(&shop.world.store.view(), shop.world.now);
+
+        shop.advance(60).await;
+        assert_eq!(shop.results().await, ["deploying"]);
+        assert!(events(&shop).is_empty());
+
+        shop.advance(70).await;
+        assert_eq!(shop.results().await, ["failed"]);
+        assert!(events(&shop)[0].cause.contains("cannot be scheduled"), "{:?}", events(&shop));
+        assert_eq!(shop.codes(), ["service-degraded"]);
+    });
+}
+
+#[test]
+fn scheduled_job_has_a_result_only_after_its_first_run() {
+    for (state, expected) in [(TaskState::Complete, "succeeded"), (TaskState::Failed, "failed")] {
+        run(async {
+            let mut shop = Shop::new();
+            let stack = shop_with(|stack| {
+                let spec = web(stack);
+                let mode = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+                spec.mode = Some(service_spec::Mode::ReplicatedJob(mode));
+                spec.schedule = Some(Schedule { cron: "*/5 * * * *".into(), ..Default::default() });
+                spec.task.as_mut().unwrap().restart = Some(RestartPolicy {
+                    condition: RestartCondition::None.into(),
+                    ..Default::default()
+                });
+            });
+            deploy(&shop.context, stack).await.unwrap();
+            shop.advance(1).await;
+            assert_eq!(shop.results().await, ["scheduled"]);
+
+            shop.advance(300).await;
+            assert_eq!(shop.results().await, ["scheduled"]);
+            let job = stored::<Service>(&shop.context, "shop_web");
+            shop.world.report_state(&shop.world.tasks(&job.id)[0].id, state);
+            shop.advance(2).await;
+            assert_eq!(shop.results().await, [expected]);
+        });
+    }
+}
+
+#[test]
 fn observations_of_a_running_task_become_problems() {
     run(async {
         let mut shop = Shop::new();
@@ -181,24 +252,32 @@ fn observations_of_a_running_task_become_problems() {
                 cpu_throttled: true,
                 full_mounts: vec!["/data".into()],
                 unknown_names: vec!["web".into(), "nobody".into()],
+                unresponsive_mount: "/nas".into(),
                 listening: None,
             });
         });
-        assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full"]);
+        assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full", "mount-unresponsive"]);
     });
 }
 
 #[test]
-fn one_off_job_is_not_part_of_a_revision() {
+fn one_off_job_is_neither_recorded_nor_pruned() {
     run(async {
         let mut shop = Shop::new();
         shop.release("app:1", PAUSE, 20).await;
 
         let mut annotations = labeled("shop_web-run", "shop").unwrap();
         annotations.labels.insert(swarm_api::one_off::LABEL.into(), "shop_web".into());
-        let spec = Some(ServiceSpec { annotations: Some(annotations), ..ServiceSpec::default() });
+        let spec = Some(ServiceSpec {
+            annotations: Some(annotations),
+            mode: Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default())),
+            ..ServiceSpec::default()
+        });
         shop.world.create(Service { id: "run".into(), spec, ..Service::default() });
         assert!(!get(&shop.context).await.modified);
+
+        deploy(&shop.context, shop_with(|_| {})).await.unwrap();
+        assert!(shop.world.store.view().by_name::<Service>("shop_web-run").is_some());
     });
 }
 

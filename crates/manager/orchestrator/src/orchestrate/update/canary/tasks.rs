@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::id::IdBuf;
 use swarm_api::{Service, Task, TaskState};
 
-use crate::orchestrate::update::readiness::require_served_ports;
+use crate::slot::readiness::require_served_ports;
 use crate::pass::Pass;
 use crate::slot::new_task::create_task;
 use crate::slot::serving::{SlotAvailability, task_availability};
