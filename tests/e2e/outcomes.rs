@@ -96,8 +96,10 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     f.ctl("stack rm shop").ok();
 
     // As in Docker, a first deployment need not listen.
-    let created = f.ctl("service create -q --name idle -p 53/udp --update-monitor 0s --stop-signal KILL \
-         busybox sleep 9d");
+    let created = f.ctl(
+        "service create -q --name idle -p 53/udp --update-monitor 0s --stop-signal KILL \
+         busybox sleep 9d",
+    );
     assert!(created.stderr.contains("idle.1 does not listen on port 53/udp"), "{}", created.stderr);
     created.ok();
     f.ctl("service rm idle").ok();

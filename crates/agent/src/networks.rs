@@ -9,13 +9,13 @@
 pub(crate) mod assignment_cache;
 mod attachments;
 pub mod connections;
-pub mod listeners;
 pub(crate) mod dns;
 pub mod drain;
 mod floating;
 pub(crate) mod host_network;
 pub(crate) mod in_flight;
 pub mod interface;
+pub mod listeners;
 mod paths;
 pub mod plan;
 mod refcount;

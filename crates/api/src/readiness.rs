@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::time::to_std;
 use crate::{
-    ContainerSpec, ListeningSockets, PortConfig, Protocol, Service, Task, TaskState, defaults, route,
+    ContainerSpec, ListeningSockets, PortConfig, Protocol, Service, Task, TaskState, defaults,
+    route,
 };
 
 /// Container label that replaces the ports that an update requires of a new task. Its value is a

@@ -1,7 +1,7 @@
 //! The problems that `swarmctl doctor` and the web UI show: the leader's list, combined with probes
 //! on every node. Without a leader, the results of the nodes remain.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use swarm_api::Task;
@@ -13,7 +13,7 @@ use swarm_rpc::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsReq
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{Client, call};
+use crate::{CallError, Client, call};
 
 /// Time for which the call to the leader is retried. It covers an election, and ends before the
 /// diagnosis does, so that the reason is known.
@@ -21,6 +21,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The code of a task that does not listen, and those of the probes that fail because of it.
 const PORT_CLOSED: &str = "port-closed";
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
+/// The codes of problems that the watched status of a service shows sooner.
+const IN_STATUS: [&str; 2] = ["service-degraded", "update-paused"];
 const NO_LEADER: &str = "service replica counts and other cluster state: requires a manager in a \
                          cluster with a leader";
 
@@ -70,6 +72,20 @@ impl Client {
             }
         }
         Ok(Diagnosis { report, notes })
+    }
+
+    /// Returns, by service ID, the cause of a problem that the status of the service does not show,
+    /// such as a closed port or a crash loop between its crashes.
+    pub async fn service_problems(&self) -> Result<BTreeMap<String, String>, CallError> {
+        let request = ListProblemsRequest { probe: false, reference: String::new() };
+        let mut causes = BTreeMap::new();
+        for problem in call!(self, list_problems, request)?.problems {
+            let is_service = problem.object.as_ref().is_some_and(|object| object.kind == "service");
+            if is_service && problem.is_unhealthy() && !IN_STATUS.contains(&problem.code.as_str()) {
+                causes.entry(problem.object_id().to_owned()).or_insert(problem.cause);
+            }
+        }
+        Ok(causes)
     }
 
     /// Returns the leader's list, or a problem that says why it is unknown.

@@ -1,7 +1,7 @@
 //! Cache of the cluster state, synchronized with the managers while it has subscribers.
 //!
-//! All pages share one subscription. Usage, quotas, the log export and volume statuses are not
-//! watched, so they are polled.
+//! All pages share one subscription. Usage, quotas, problems, the log export and volume statuses
+//! are not watched, so they are polled.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -153,6 +153,7 @@ async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
             never = cache.sync(connection.clone()) => match never {},
             never = cache.poll(&connection) => match never {},
             never = cache.poll_volumes(&connection) => match never {},
+            never = cache.poll_problems(&connection) => match never {},
             never = cache.poll_canaries(&connection) => match never {},
             () = wait_until_idle(&mut subscribers) => {}
         }
@@ -217,6 +218,20 @@ impl Shared {
 
             sleep(MIN_VOLUME_INTERVAL).await;
             let _ = timeout(USAGE_INTERVAL, self.volumes_changed.notified()).await;
+        }
+    }
+
+    /// Polls the problems of services. Keeps the last ones after an error.
+    async fn poll_problems(&self, connection: &Connection) -> Infallible {
+        loop {
+            let client = connection.client();
+            if let Ok(Ok(problems)) = timeout(USAGE_INTERVAL, client.service_problems()).await {
+                let has_changed = self.cluster.read().service_problems != problems;
+                if has_changed {
+                    self.update(|cluster| cluster.service_problems = problems);
+                }
+            }
+            sleep(USAGE_INTERVAL).await;
         }
     }
 

@@ -24,6 +24,8 @@ pub struct ClusterState {
     pub quotas: BTreeMap<String, StackQuotaStatus>,
     /// Named volumes of all nodes, with the status that the managers compute.
     pub volume_summaries: Vec<VolumeSummary>,
+    /// Causes of the problems that the statuses of services do not show, by service ID.
+    pub service_problems: BTreeMap<String, String>,
     /// Comparisons of the canary releases in progress, by service ID.
     pub canaries: BTreeMap<String, swarm_api::CanaryStatus>,
     /// The cluster's log export setting, as redacted by the managers.

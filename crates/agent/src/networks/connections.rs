@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use swarm_api::id::Id;
 use swarm_api::Task;
+use swarm_api::id::Id;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
 use crate::networks::Networks;

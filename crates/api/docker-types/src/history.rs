@@ -25,10 +25,9 @@ pub struct Version<'a> {
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
     let current_number = service.history.last().map_or(1, |revision| revision.number + 1);
     let current = (current_number, service.spec.as_ref(), None, &service.author);
-    let earlier = service
-        .history
-        .iter()
-        .map(|revision| (revision.number, revision.spec.as_ref(), revision.replaced_at, &revision.author));
+    let earlier = service.history.iter().map(|revision| {
+        (revision.number, revision.spec.as_ref(), revision.replaced_at, &revision.author)
+    });
 
     // A version became active when its predecessor was replaced. If older versions have been
     // dropped from the history, that time is lost for the oldest remaining one.

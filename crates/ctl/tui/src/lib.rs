@@ -1,7 +1,8 @@
 //! The terminal UI of `swarmctl top`: a live dashboard for the cluster.
 //!
 //! `state` stores the updates from the managers, `view` contains the UI state and key bindings, and
-//! `screen` renders it. Only this module, `usage`, `operation` and `canvas` perform I/O.
+//! `screen` renders it. Only this module, `usage`, `problems`, `operation` and `canvas` perform
+//! I/O.
 #![forbid(unsafe_code)]
 
 mod canvas;
@@ -10,6 +11,7 @@ mod event;
 mod fixture;
 mod operation;
 mod pane;
+mod problems;
 mod screen;
 mod state;
 mod table;
@@ -99,6 +101,7 @@ impl Dashboard {
 
         // Unknown until the first snapshot. Usage is not polled before then.
         let has_all_tasks = Cell::new(None);
+        let mut problems = pin!(problems::poll(connection.clone()));
         let mut usage = pin!(usage::poll(connection, &has_all_tasks));
 
         let mut last_draw = Instant::now();
@@ -123,6 +126,11 @@ impl Dashboard {
                     }
                     // Redraw immediately.
                     next_draw = last_draw;
+                }
+                Some(polled) = problems.next() => {
+                    if let Some(polled) = polled {
+                        self.state.service_problems = polled;
+                    }
                 }
                 Some(usage) = usage.next(), if has_all_tasks.get().is_some() => {
                     self.state.usage = usage;

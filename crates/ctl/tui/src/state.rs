@@ -1,7 +1,7 @@
 //! Cluster state, built from manager updates. Performs no I/O; the caller provides the current
 //! time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
 
 use swarm_client::cache::{Cache, Update};
@@ -29,6 +29,8 @@ pub struct Now {
 pub struct State {
     pub cache: Cache,
     pub usage: Usage,
+    /// Causes of the problems that the statuses of services do not show, by service ID.
+    pub service_problems: BTreeMap<String, String>,
     /// Recent events, newest first.
     pub events: VecDeque<Event>,
 }

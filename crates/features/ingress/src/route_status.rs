@@ -6,8 +6,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::readiness::ContainerPort::Tcp;
 use swarm_api::object::Stored;
+use swarm_api::readiness::ContainerPort::Tcp;
 use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{

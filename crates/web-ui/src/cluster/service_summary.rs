@@ -16,6 +16,8 @@ pub struct ServiceSummary<'a> {
     pub is_degraded: bool,
     /// Reasons why tasks are not running.
     pub errors: &'a [TaskError],
+    /// Cause of a problem that the counts and the errors do not show.
+    pub problem: Option<&'a str>,
     rollout: Option<&'a RolloutStatus>,
 }
 
@@ -23,7 +25,10 @@ impl<'a> ServiceSummary<'a> {
     /// Looks up the status of `service`.
     pub fn new(cluster: &'a ClusterState, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
         let status = cluster.statuses.get(&service.id);
+        let has_errors = status.is_some_and(|status| !status.errors.is_empty());
+        let problem = cluster.service_problems.get(&service.id).filter(|_| !has_errors);
         Self {
+            problem: problem.map(String::as_str),
             service,
             tasks,
             counts: status.and_then(|status| status.counts).unwrap_or_default(),

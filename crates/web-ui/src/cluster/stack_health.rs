@@ -15,7 +15,7 @@ pub enum Health {
     Healthy,
     /// Tasks are starting or being replaced, without errors.
     Converging,
-    /// Tasks fail or cannot be scheduled, or an update is paused.
+    /// Tasks fail or cannot be scheduled, an update is paused, or `doctor` reports a problem.
     Degraded,
 }
 
@@ -45,7 +45,9 @@ impl StackHealth {
 
 fn service_health(status: &ServiceSummary<'_>) -> Health {
     let is_converging = status.is_degraded || status.service.is_updating();
-    if status.service.is_update_paused() || (is_converging && !status.errors.is_empty()) {
+    let is_blocked =
+        status.service.is_update_paused() || (is_converging && !status.errors.is_empty());
+    if is_blocked || status.problem.is_some() {
         Health::Degraded
     } else if is_converging {
         Health::Converging
@@ -53,5 +55,24 @@ fn service_health(status: &ServiceSummary<'_>) -> Health {
         Health::Idle
     } else {
         Health::Healthy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::{ServiceCounts, ServiceStatus};
+
+    use super::*;
+
+    #[test]
+    fn service_with_all_its_tasks_and_a_problem_is_degraded() {
+        let service = Service { id: "s".into(), ..Service::default() };
+        let counts = Some(ServiceCounts { running: 1, desired: 1, ..ServiceCounts::default() });
+        let mut cluster = ClusterState::default();
+        cluster.objects.statuses.insert("s".into(), ServiceStatus { counts, ..Default::default() });
+        assert_eq!(StackHealth::new(&cluster, &[&service]).health, Health::Healthy);
+
+        cluster.service_problems.insert("s".into(), "web.1 does not listen on port 80".into());
+        assert_eq!(StackHealth::new(&cluster, &[&service]).health, Health::Degraded);
     }
 }

@@ -129,7 +129,7 @@ pub fn replica_count(status: &ServiceSummary<'_>) -> Markup {
         @if status.service.is_job() {
             (counts.completed) "/" (counts.total_completions) " completed"
         } @else {
-            span.danger[status.is_degraded] { (counts.running) "/" (counts.desired) }
+            span.danger[status.is_degraded || status.problem.is_some()] { (counts.running) "/" (counts.desired) }
         }
     }
 }
@@ -152,6 +152,7 @@ pub fn status_badges(status: &ServiceSummary<'_>) -> Markup {
         @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
         @if status.service.is_sleeping() { " " span.muted { "sleeping until the next request" } }
         @else if is_scaled_to_zero { " " span.muted { "scaled to 0" } }
+        @if let Some(problem) = status.problem { " " span.reason { (problem) } }
         @for error in status.errors {
             " " span.reason { (error.message) }
             @if let Some(at) = error.retry_at {

@@ -164,7 +164,8 @@ impl ContainerController {
 
     async fn list_sockets(&self) -> Option<Listeners> {
         if self.has_sandbox() {
-            let listing = self.node.networks.run_in_sandbox(self.task.id(), Listeners::in_namespace);
+            let listing =
+                self.node.networks.run_in_sandbox(self.task.id(), Listeners::in_namespace);
             return listing.await.ok()?;
         }
         if !self.has_own_sockets() {

@@ -33,6 +33,7 @@ fn row(service: &Service, state: &State) -> Row {
     let container = service.spec.as_ref().and_then(ServiceSpec::container);
     let sample = state.usage.services.get(&service.id);
     let published = service.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
+    let problem = state.service_problems.get(&service.id).map(String::as_str);
 
     let cells = vec![
         Cell::new(service.spec_name()),
@@ -41,7 +42,7 @@ fn row(service: &Service, state: &State) -> Row {
         update_cell(service, status),
         cpu_cell(sample),
         memory_cell(sample),
-        Cell::new(error(status)).highlight(Highlight::Error),
+        Cell::new(error(status).or(problem).unwrap_or_default()).highlight(Highlight::Error),
         Cell::new(&without_digest(container.map_or("", |container| &container.image))),
         Cell::new(&ports(published)),
     ];
@@ -81,13 +82,13 @@ fn update_cell(service: &Service, status: &ServiceStatus) -> Cell {
 }
 
 /// Returns the reason for a failed rollout, or otherwise the first task error.
-fn error(status: &ServiceStatus) -> &str {
+fn error(status: &ServiceStatus) -> Option<&str> {
     if let Some(rollout) = &status.rollout
         && rollout.state() == RolloutState::Failed
     {
-        return &rollout.reason;
+        return Some(&rollout.reason);
     }
-    status.errors.first().map_or("", |error| &error.message)
+    status.errors.first().map(|error| error.message.as_str())
 }
 
 #[cfg(test)]

@@ -42,7 +42,14 @@ pub struct Applications;
 
 impl Check<View> for Applications {
     fn kinds(&self) -> &'static [Kind] {
-        &[PORT_CLOSED, PROCESSES_OOM_KILLED, CPU_THROTTLED, MOUNT_FULL, MOUNT_UNRESPONSIVE, PEER_ON_OTHER_NETWORK]
+        &[
+            PORT_CLOSED,
+            PROCESSES_OOM_KILLED,
+            CPU_THROTTLED,
+            MOUNT_FULL,
+            MOUNT_UNRESPONSIVE,
+            PEER_ON_OTHER_NETWORK,
+        ]
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {

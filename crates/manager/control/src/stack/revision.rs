@@ -124,8 +124,7 @@ fn append_revision(
 
     while stack.revisions.len() > MAX_REVISIONS {
         // A series of failures must not evict the revision to which a rollback would return.
-        let last_success =
-            stack.revisions.iter().rposition(|r| r.result().has_worked());
+        let last_success = stack.revisions.iter().rposition(|r| r.result().has_worked());
         let evicted = stack.revisions.remove(usize::from(last_success == Some(0)));
         writer.tx.remove::<StackManifest>(evicted.manifest_id())?;
     }

@@ -46,7 +46,11 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
         // As in Docker, a service may publish a port that it does not use.
         let closed = service.closed_port(view.tasks_by_service(service.id()));
         let reason = closed.map(|closed| closed.to_string()).unwrap_or_default();
-        return DeployOutcome { finished_at, reason, ..DeployOutcome::new(DeployResult::Succeeded) };
+        return DeployOutcome {
+            finished_at,
+            reason,
+            ..DeployOutcome::new(DeployResult::Succeeded)
+        };
     }
 
     let error = status.errors.into_iter().next();

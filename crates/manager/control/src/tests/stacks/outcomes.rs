@@ -256,7 +256,10 @@ fn observations_of_a_running_task_become_problems() {
                 listening: None,
             });
         });
-        assert_eq!(shop.codes(), ["processes-oom-killed", "cpu-throttled", "mount-full", "mount-unresponsive"]);
+        assert_eq!(
+            shop.codes(),
+            ["processes-oom-killed", "cpu-throttled", "mount-full", "mount-unresponsive"]
+        );
     });
 }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::id::IdBuf;
 use swarm_api::{Service, Task, TaskState};
 
-use crate::slot::readiness::require_served_ports;
 use crate::pass::Pass;
 use crate::slot::new_task::create_task;
+use crate::slot::readiness::require_served_ports;
 use crate::slot::serving::{SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{Slot, replicas, self_terminated, target_state};
