@@ -2,6 +2,8 @@
 
 use support::{Cluster, eventually, get};
 
+use crate::network::fetch_page;
+
 /// Both workers have the same private address, behind different routers.
 #[test]
 #[ignore = "needs root"]
@@ -69,14 +71,16 @@ fn failed_join_leaves_no_node_and_does_not_consume_its_token() {
 #[test]
 #[ignore = "needs root"]
 fn manager_behind_nat_needs_an_advertised_address_only_if_it_joins() {
-    let sites = ["--no-cluster", "--site=m1:nat", "--site=m2:nat", "--site=w1:symmetric"];
-    let cluster = Cluster::with_network(2, 1, &sites);
+    let sites = ["--no-cluster", "--site=m1:nat", "--site=m2:nat", "--site=w1,w2:symmetric"];
+    let cluster = Cluster::with_network(2, 2, &sites);
     cluster.ctl("m1", &["init"]).ok();
     let join = |role: &str| {
         let token = cluster.ctl("m1", &["join-token", "-q", "--single-use", role]).ok();
         format!("swarmctl join --token {token} {}", cluster.address("m1"))
     };
-    cluster.shell("w1", &join("worker")).ok();
+    for worker in ["w1", "w2"] {
+        cluster.shell(worker, &join("worker")).ok();
+    }
 
     let join_manager = join("manager");
     let error = cluster.shell("m2", &join_manager).failure();
@@ -84,12 +88,19 @@ fn manager_behind_nat_needs_an_advertised_address_only_if_it_joins() {
         error.contains("must accept connections") && error.contains("--advertise-addr"),
         "{error}"
     );
-    assert_eq!(cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
+    assert_eq!(cluster.ctl("m1", &["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1\nw2");
 
     cluster.shell("m2", &format!("{join_manager} --advertise-addr {}", cluster.address("m2"))).ok();
-    cluster.create_web("web", "--publish 8080:80 --constraint node.role==worker");
+    cluster.shell("m1", "swarmctl network create --opt encrypted=false open").ok();
+    let on_workers = "--mode global --constraint node.role==worker";
+    cluster.create_web("web", &format!("--publish 8080:80 {on_workers}"));
+    cluster.create_web("plain", &format!("--network open {on_workers}"));
     for node in ["m1", "m2"] {
         eventually("the manager reaches the task", || get(&cluster.address(node), 8080));
     }
-    cluster.ctl("m2", &["exec", "web", "true"]).ok();
+    cluster.shell("m2", "swarmctl exec $(swarmctl service ps -q web | head -1) true").ok();
+
+    // The workers are behind the same router, so they confirm each other's private addresses.
+    let [first, second] = ["w1", "w2"].map(|node| cluster.wait_container("plain", node));
+    eventually("the unencrypted network works within the site", || fetch_page(&first, &second.address()));
 }
