@@ -102,5 +102,7 @@ fn manager_behind_nat_needs_an_advertised_address_only_if_it_joins() {
 
     // The workers are behind the same router, so they confirm each other's private addresses.
     let [first, second] = ["w1", "w2"].map(|node| cluster.wait_container("plain", node));
-    eventually("the unencrypted network works within the site", || fetch_page(&first, &second.address()));
+    eventually("the unencrypted network works within the site", || {
+        fetch_page(&first, &second.address())
+    });
 }

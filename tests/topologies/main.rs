@@ -1,11 +1,12 @@
 //! Runs a stack with PostgreSQL through a rolling update, a volume move and a leader kill, in each
 //! lab topology or in those that the arguments name. Invoked by `cargo xtask qualify topologies`.
-//! The name `keepalived` selects the comparison of the floating address with that program.
+//! The names `keepalived` and `paths` select the measurements of those modules instead.
 //! Requires root and the binaries in `SWARM_BIN_DIR`.
 #![forbid(unsafe_code)]
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod keepalived;
+mod paths;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -17,6 +18,7 @@ use swarm_lab::Topology;
 /// The `mixed` topology with a round trip of 80 ms and 1% loss between all hosts.
 const LOSSY: &str = "lossy";
 const KEEPALIVED: &str = "keepalived";
+const PATHS: &str = "paths";
 const NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -62,13 +64,17 @@ fn main() -> ExitCode {
     let mut names: Vec<String> = std::env::args().skip(1).collect();
     if names.is_empty() {
         names.extend(Topology::ALL.map(|(name, _)| name.to_owned()));
-        names.extend([LOSSY, KEEPALIVED].map(str::to_owned));
+        names.extend([LOSSY, KEEPALIVED, PATHS].map(str::to_owned));
     }
 
     let mut code = ExitCode::SUCCESS;
     for name in &names {
         let start = Instant::now();
-        let run = || if name == KEEPALIVED { keepalived::compare() } else { check(name) };
+        let run = || match name.as_str() {
+            KEEPALIVED => keepalived::compare(),
+            PATHS => paths::measure(),
+            _ => check(name),
+        };
         let has_passed = std::panic::catch_unwind(run).is_ok();
 
         println!("{} {name} in {:.0?}", if has_passed { "PASS" } else { "FAIL" }, start.elapsed());
