@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::generated::{
-    Backup, BackupConsistency, Node, NodeAvailability, RetainedCopy, Volume, VolumeAssignment,
+    Backup, BackupConsistency, CopyRef, InventoryStatus, Node, NodeAvailability, RetainedCopy,
+    Volume, VolumeAssignment,
     VolumeBinding, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
@@ -27,6 +28,30 @@ impl Node {
         self.availability() == NodeAvailability::Drain
             && self.labels().is_some_and(|labels| labels.contains_key(MAINTENANCE_LABEL))
     }
+
+    /// Returns whether the stored inventory is from the snapshot from which the cluster was
+    /// recovered.
+    pub fn has_outdated_inventory(&self) -> bool {
+        self.inventory_status() == InventoryStatus::Outdated
+    }
+
+    /// Marks the stored inventory as current. `is_recovered` selects the volumes whose copies are
+    /// recorded as initial ones if this is the node's first inventory.
+    pub fn confirm_inventory(&mut self, is_recovered: impl Fn(&Id<Volume>) -> bool) {
+        if self.inventory_status() == InventoryStatus::Current {
+            return;
+        }
+
+        let mut copies = self.sealed_copies.clone();
+        for local in &self.volumes {
+            let volume_id = local.volume_id.clone();
+            copies.push(CopyRef { node_id: self.id.clone(), volume_id, generation: local.generation });
+        }
+        copies.retain(|copy| Id::non_empty(&copy.volume_id).is_some_and(&is_recovered));
+
+        self.initial_copies = copies;
+        self.set_inventory_status(InventoryStatus::Current);
+    }
 }
 
 impl Volume {
@@ -43,6 +68,11 @@ impl Volume {
     /// disk.
     pub fn is_reverted(&self) -> bool {
         self.reverted_generation != 0 && self.reverted_generation == self.generation
+    }
+
+    /// Returns whether another copy may be newer than the current one, so that no task may use it.
+    pub fn is_in_doubt(&self) -> bool {
+        self.awaits_inventories || !self.conflicts.is_empty()
     }
 
     /// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the
@@ -88,6 +118,7 @@ impl Volume {
     pub fn retire_all_copies(&mut self, now: UnixTime) {
         self.retire_current_copy(now);
         self.recovered_generation = 0;
+        self.awaits_inventories = false;
         for conflict in std::mem::take(&mut self.conflicts) {
             self.retained.push(RetainedCopy::new(conflict.node_id, conflict.generation, now));
         }

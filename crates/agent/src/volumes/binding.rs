@@ -126,6 +126,10 @@ fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
         return Some(Wait::Blocked(format!("volume {name} is outdated: the disk was reverted")));
     }
 
+    if binding.generation == volume.generation && volume.is_in_doubt() {
+        return Some(Wait::Blocked(format!("another copy of volume {name} may be newer")));
+    }
+
     // The current copy is usable until an operation stops its tasks.
     if binding.generation == volume.generation {
         let finalizing =

@@ -214,12 +214,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Deletes expired copies and the staging directories of operations that were not committed.
+    /// Deletes expired copies, and the incomplete copies of operations that have ended. A sealed
+    /// copy must expire too, because managers that were recovered from a snapshot may have lost its
+    /// commit.
     fn plan_deletions(&mut self) {
         let copies = self.copies;
-        for id in copies.staged.keys() {
+        for (id, &is_sealed) in &copies.staged {
             let volume = self.volumes.get(volume_id_of(id));
-            if !volume.is_some_and(|volume| self.is_referenced(volume, id)) {
+            if !is_sealed && !volume.is_some_and(|volume| self.is_referenced(volume, id)) {
                 self.plan.actions.push(Action::Delete(id.clone()));
             }
         }

@@ -134,7 +134,7 @@ impl Reconciler {
             .map(|volume| (volume.id(), volume))
             .collect();
         let plan = plan(&self.context.node_id, &volumes, &copies);
-        self.context.reports.set_copies(plan.states);
+        self.context.reports.set_copies(plan.states, &copies);
 
         let mut errors = BTreeMap::new();
         for action in plan.actions {

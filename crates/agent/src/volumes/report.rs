@@ -6,8 +6,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
-use swarm_api::{LocalVolume, Volume, VolumeProgress, VolumeStage};
-use swarm_engine::volume::CopyId;
+use swarm_api::{CopyRef, LocalVolume, Volume, VolumeProgress, VolumeStage};
+use swarm_engine::volume::{Copies, CopyId};
 use swarm_rpc::node_volumes_client::NodeVolumesClient;
 use swarm_rpc::{CopyReport, CopyState, OperationReport, ReportVolumesRequest, VolumeInventory};
 use swarm_throttle::Backoff;
@@ -34,6 +34,7 @@ pub struct OperationKey {
 #[derive(Debug, Clone, Default, PartialEq)]
 struct State {
     inventory: Option<Vec<LocalVolume>>,
+    sealed_copies: Option<Vec<CopyRef>>,
     /// Measured sizes of managed volumes, in bytes.
     sizes: BTreeMap<CopyId, u64>,
     copies: BTreeMap<CopyId, CopyState>,
@@ -45,8 +46,12 @@ impl State {
     fn changes_since(&self, sent: &Self) -> ReportVolumesRequest {
         let mut request = ReportVolumesRequest::default();
 
-        if self.inventory != sent.inventory {
-            request.inventory = self.inventory.clone().map(|volumes| VolumeInventory { volumes });
+        // Recovered managers trust the first inventory to be complete, so it waits for both parts.
+        if (self.inventory != sent.inventory || self.sealed_copies != sent.sealed_copies)
+            && let Some(volumes) = self.inventory.clone()
+            && let Some(sealed_copies) = self.sealed_copies.clone()
+        {
+            request.inventory = Some(VolumeInventory { volumes, sealed_copies });
         }
 
         for (id, state) in &self.copies {
@@ -98,8 +103,19 @@ impl Reports {
         });
     }
 
-    pub fn set_copies(&self, copies: BTreeMap<CopyId, CopyState>) {
-        self.0.send_modify(|state| state.copies = copies);
+    /// Sets the states of the assigned copies, and the sealed copies among those on the disk. They
+    /// change together, so that a copy is never reported as both deleted and sealed.
+    pub fn set_copies(&self, states: BTreeMap<CopyId, CopyState>, on_disk: &Copies) {
+        let mut sealed_copies = Vec::new();
+        for (id, _) in on_disk.staged.iter().filter(|(_, is_sealed)| **is_sealed) {
+            let volume_id = id.volume_id.clone();
+            sealed_copies.push(CopyRef { volume_id, generation: id.generation, ..CopyRef::default() });
+        }
+
+        self.0.send_modify(|state| {
+            state.copies = states;
+            state.sealed_copies = Some(sealed_copies);
+        });
     }
 
     /// Sets the operations in progress, and preserves the progress of those that are already known.
@@ -189,12 +205,15 @@ mod tests {
         let id = CopyId { volume_id: "v".into(), generation: 1 };
         let sent = State {
             inventory: Some(Vec::new()),
+            sealed_copies: Some(Vec::new()),
             copies: [(id, CopyState::Present)].into(),
             operations: [(key.clone(), VolumeProgress::default())].into(),
             ..State::default()
         };
         let initial = sent.changes_since(&State::default());
         assert!(initial.inventory.is_some() && initial.copies.len() == 1);
+        let partial = State { sealed_copies: None, ..sent.clone() };
+        assert_eq!(partial.changes_since(&State::default()).inventory, None);
         assert_eq!(sent.changes_since(&sent), ReportVolumesRequest::default());
         let mut state = sent.clone();
         state.operations.get_mut(&key).unwrap().done_bytes = 1;

@@ -131,9 +131,15 @@ fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
 
 /// Returns whether only the node's volume inventory changed, which is not part of a Docker node.
 fn only_volumes_differ(previous: &Node, node: &Node) -> bool {
-    previous.volumes != node.volumes
-        && *previous
-            == Node { meta: previous.meta, volumes: previous.volumes.clone(), ..node.clone() }
+    let with_previous_inventory = Node {
+        volumes: previous.volumes.clone(),
+        sealed_copies: previous.sealed_copies.clone(),
+        inventory_status: previous.inventory_status,
+        initial_copies: previous.initial_copies.clone(),
+        ..node.clone()
+    };
+    with_previous_inventory != *node
+        && *previous == Node { meta: previous.meta, ..with_previous_inventory }
 }
 
 /// Returns whether only the result of a scan changed, which is not part of a Docker service.

@@ -89,8 +89,7 @@ fn check_confirmed(
     volume: &Volume,
     request: &RestoreVolumeRequest,
 ) -> Result<(), ApiError> {
-    let has_data = operation::copy_node(view, volume).is_ok() || !volume.conflicts.is_empty();
-    if has_data && !request.force {
+    if operation::has_available_data(view, volume) && !request.force {
         return Err(ApiError::Conflict(format!(
             "volume {} is available on node {}: use --yes to replace its data",
             volume.name(),

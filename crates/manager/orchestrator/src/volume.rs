@@ -5,6 +5,7 @@
 //! - A *copy* is the data of a volume on one node, identified by a *generation* number.
 //! - The *current* copy is the one that tasks use. Its node is the volume's *owner*.
 //! - A move or restore creates a *staged* copy, and ends by *committing* it as the current one.
+//! - A *sealed* copy is a staged one that is complete, and that its node has not activated.
 //! - A *retained* copy is an outdated one, which is kept until it expires.
 //! - A *conflicting* copy may be newer than the current one. Tasks wait until a user *promotes* one.
 //! - A *claim* is a named mount of a task, with the volume name that it resolves to.
@@ -83,6 +84,13 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
         format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
 
     if volume.node_id().is_none() {
+        if !volume.conflicts.is_empty() {
+            return Some(conflict_message(view, volume));
+        }
+        if volume.awaits_inventories {
+            return Some(awaited_nodes_message(view, name));
+        }
+
         // A volume that exists only as the destination of a restore must not be replaced by an
         // empty one.
         let restore =
@@ -121,16 +129,38 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
         Some(node) if node.is_down() => Some(format!(
             "volume {name} is on node {host}, which is down: wait for the node, or {options}"
         )),
+        Some(_) if volume.awaits_inventories => Some(format!(
+            "volume {name} is on node {host}, but {}, or {}",
+            awaited_nodes_message(view, name),
+            promotion_advice(name)
+        )),
         Some(_) => None,
     }
 }
 
+/// Names the nodes that have not reported their volumes since recovery from a snapshot.
+pub(crate) fn awaited_nodes_message(view: &View, name: &str) -> String {
+    let mut hosts = view.all::<Node>().filter(|node| node.has_outdated_inventory());
+    let first = hosts.next().map_or("unknown", Node::hostname);
+    let others = match hosts.count() {
+        0 => String::new(),
+        count => format!(" (and {count} more)"),
+    };
+    format!(
+        "node {first}{others} has not reconnected since the cluster was recovered, and may have \
+         newer data of volume {name}: start the node, or remove it if it is lost"
+    )
+}
+
 fn conflict_message(view: &View, volume: &Volume) -> String {
     let other = volume.conflicts.first().and_then(|copy| view.get::<Node>(Id::new(&copy.node_id)));
+    let location = match volume.node_id() {
+        Some(_) => format!("is on node {}", owner_hostname(view, volume)),
+        None => "has no current copy".to_owned(),
+    };
     format!(
-        "volume {} is on node {}, but node {} reports a copy that may be newer: {}",
+        "volume {} {location}, but node {} reports a copy that may be newer: {}",
         volume.name(),
-        owner_hostname(view, volume),
         other.map_or("unknown", Node::hostname),
         promotion_advice(volume.name())
     )

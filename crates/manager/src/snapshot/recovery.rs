@@ -200,7 +200,8 @@ pub fn restore(
             cancel_volume_operations(tx, UnixTime::from(now))?;
         }
         skip_volume_generations(tx, UnixTime::from(now))?;
-        install_sole_manager(tx, new_manager, raft_id)
+        install_sole_manager(tx, new_manager, raft_id)?;
+        if recovered.saved_at.is_some() { await_inventories(tx) } else { reset_inventories(tx) }
     })?;
 
     let cluster =
@@ -248,6 +249,32 @@ fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), Ap
             volume.recovered_generation = volume.generation;
         }
         tx.update(volume)?;
+    }
+    Ok(())
+}
+
+/// Takes the managed volumes out of use until every node has reported its copies. Any node may have
+/// received a newer copy after the snapshot was saved.
+fn await_inventories(tx: &mut Transaction) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for volume in view.all::<Volume>() {
+        tx.update(Volume { awaits_inventories: true, ..volume.clone() })?;
+    }
+    for node in view.all::<Node>() {
+        tx.update(Node { inventory_status: InventoryStatus::Outdated.into(), ..node.clone() })?;
+    }
+    Ok(())
+}
+
+/// Allows the next inventory of each node to contain copies that the managers do not know. The
+/// volumes do not wait for it, because recovery from the loss of quorum must not stop containers.
+fn reset_inventories(tx: &mut Transaction) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for node in view.all::<Node>() {
+        if node.inventory_status() == InventoryStatus::Current {
+            let inventory_status = InventoryStatus::Unreported.into();
+            tx.update(Node { inventory_status, ..node.clone() })?;
+        }
     }
     Ok(())
 }

@@ -4,12 +4,18 @@ use std::fmt::Write;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use swarm_api::Volume;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState};
 
 use crate::args::RecoverArgs;
 use crate::state::StateDir;
+
+/// Effect of recovery from a snapshot on managed volumes.
+const VOLUME_WARNING: &str = "their tasks stop until every node of the snapshot has reconnected or \
+    is removed; a volume that was moved to or restored on a node that joined later can return with \
+    older data or none, until that node joins again";
 
 /// Formats the recovery plan as text.
 pub fn format_plan(
@@ -23,6 +29,9 @@ pub fn format_plan(
     write_field(&mut text, "From", &options.from.display().to_string());
     write_state(&mut text, recovered);
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
+    if recovered.saved_at.is_some() && recovered.view.count::<Volume>() > 0 {
+        write_field(&mut text, "Volumes", VOLUME_WARNING);
+    }
 
     let node = if recovered.contains_node(Id::new(&manager.node_id)) {
         let hostname = recovered.hostname(Id::new(&manager.node_id));

@@ -112,11 +112,20 @@ fn lifts_fence_only_if_operation_ended_without_commit() {
 
 #[test]
 fn deletes_staging_only_if_it_cannot_be_committed() {
-    let (copies, delete) = (staged(2, true), [Action::Delete(id(2))]);
+    let (copies, delete) = (staged(2, false), [Action::Delete(id(2))]);
     assert_eq!(run(&[operating(present("other", 1), 2)], &copies).actions, []);
     assert_eq!(run(&[retaining(present("other", 3), 2, false)], &copies).actions, []);
     assert_eq!(run(&[operating(present("other", 1), 3)], &copies).actions, delete);
     assert_eq!(run(&[], &copies).actions, delete);
+}
+
+#[test]
+fn deletes_sealed_copy_only_when_expired() {
+    let copies = staged(2, true);
+    assert_eq!(run(&[], &copies).actions, []);
+    assert_eq!(run(&[present("other", 1)], &copies).actions, []);
+    let expired = [retaining(present("other", 1), 2, true)];
+    assert_eq!(run(&expired, &copies).actions, [Action::Delete(id(2))]);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! The volume inventory of a node, and the hysteresis that keeps small size changes out of the Raft
 //! log.
 
+use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
-use swarm_api::{LocalVolume, id, name};
+use swarm_api::{CopyRef, LocalVolume, Node, id, name};
 
 use crate::volume::reported::MAX_SIZE_BYTES;
 
@@ -46,6 +47,23 @@ fn is_valid(volume: &LocalVolume) -> bool {
     name::validate_volume(&volume.name).is_ok()
         && volume.driver.len() <= MAX_DRIVER_LEN
         && volume.driver.bytes().all(|byte| byte.is_ascii_graphic())
-        && volume.volume_id.len() <= id::ID_LEN
-        && volume.volume_id.bytes().all(|byte| byte.is_ascii_graphic())
+        && is_valid_id(&volume.volume_id)
+}
+
+fn is_valid_id(volume_id: &str) -> bool {
+    volume_id.len() <= id::ID_LEN && volume_id.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// Returns the valid entries of `reported` as copies on `node_id`, sorted and limited.
+pub(super) fn sanitize_copies(node_id: &Id<Node>, reported: &[CopyRef]) -> Vec<CopyRef> {
+    let valid = reported.iter().filter(|copy| is_valid_id(&copy.volume_id));
+    let mut copies = Vec::new();
+    for copy in valid.take(MAX_LOCAL_VOLUMES) {
+        let volume_id = copy.volume_id.clone();
+        copies.push(CopyRef { node_id: node_id.into(), volume_id, generation: copy.generation });
+    }
+
+    copies.sort_by_key(|copy| (copy.volume_id.clone(), copy.generation));
+    copies.dedup();
+    copies
 }

@@ -10,7 +10,7 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, Volume, VolumeCondition};
+use swarm_api::{InventoryStatus, Node, Volume, VolumeCondition};
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::Transaction;
 use swarm_rpc::{CopyReport, CopyState, OperationReport, ReportVolumesRequest, VolumeInventory};
@@ -146,12 +146,23 @@ impl Writer<'_> {
 
     fn record_inventory(&mut self, reported: &VolumeInventory) -> Result<(), ApiError> {
         let Some(node) = self.tx.view().get::<Node>(self.node_id) else { return Ok(()) };
+        let view = self.tx.view();
         let volumes = inventory::sanitize(&node.volumes, &reported.volumes);
-        if volumes == node.volumes {
+        let sealed_copies = inventory::sanitize_copies(self.node_id, &reported.sealed_copies);
+
+        // An unchanged inventory is stored only if a recovery makes its age relevant.
+        let is_recovered = |volume: &Volume| volume.recovered_generation != 0;
+        let is_awaited = match node.inventory_status() {
+            InventoryStatus::Current => false,
+            InventoryStatus::Outdated => true,
+            InventoryStatus::Unreported => view.all::<Volume>().any(is_recovered),
+        };
+        if volumes == node.volumes && sealed_copies == node.sealed_copies && !is_awaited {
             return Ok(());
         }
 
-        let node = Node { volumes, ..node.clone() };
+        let mut node = Node { volumes, sealed_copies, ..node.clone() };
+        node.confirm_inventory(|id| view.get::<Volume>(id).is_some_and(is_recovered));
         if self.passes_rate_limit() && self.fits_in_commit(node.encoded_len()) {
             self.tx.update(node)?;
         }

@@ -157,13 +157,36 @@ async fn small_size_changes_and_flapping_do_not_flood_the_store() {
 }
 
 #[tokio::test]
+async fn only_the_first_inventory_after_a_recovery_has_initial_copies() {
+    let cluster = Fixture::new();
+    cluster.world.edit::<Volume>("v1", |volume| volume.recovered_generation = 2);
+    for node in ["b", "c"] {
+        cluster.world.edit::<Node>(node, |node| {
+            node.set_inventory_status(swarm_api::InventoryStatus::Outdated)
+        });
+    }
+    let copy = swarm_api::CopyRef { node_id: "c".into(), volume_id: "v1".into(), generation: 3 };
+    let report = async |node: &str, sealed_copies: Vec<swarm_api::CopyRef>| {
+        let inventory = Some(VolumeInventory { sealed_copies, ..Default::default() });
+        let request = ReportVolumesRequest { inventory, ..Default::default() };
+        cluster.service.report(Id::new(node), &request).await.unwrap();
+        cluster.world.get_node(node)
+    };
+
+    assert!(!report("b", Vec::new()).await.has_outdated_inventory());
+    let late = report("b", vec![copy.clone()]).await;
+    assert_eq!((&*late.sealed_copies[0].node_id, late.initial_copies.len()), ("b", 0));
+    assert_eq!(report("c", vec![copy.clone()]).await.initial_copies, [copy]);
+}
+
+#[tokio::test]
 async fn inventory_is_validated_sorted_and_limited() {
     let cluster = Fixture::new();
     let local = |name: String| LocalVolume { name, driver: "local".into(), ..Default::default() };
     let mut volumes: Vec<_> = (0..2000).rev().map(|n| local(format!("v{:04}", n / 2))).collect();
     volumes.push(local("../etc".into()));
     volumes.push(LocalVolume { driver: "\x1b[2J".into(), ..local("aa".into()) });
-    let inventory = Some(VolumeInventory { volumes });
+    let inventory = Some(VolumeInventory { volumes, ..Default::default() });
     let request = ReportVolumesRequest { inventory, ..Default::default() };
     cluster.service.report(Id::new("c"), &request).await.unwrap();
     let stored = cluster.world.get_node("c").volumes;

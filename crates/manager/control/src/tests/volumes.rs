@@ -116,6 +116,20 @@ async fn promotion_starts_a_new_generation_and_retains_the_other_copies() {
 }
 
 #[tokio::test]
+async fn promotion_of_the_current_copy_ends_the_wait_after_a_recovery() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    edit::<Volume>(&context, "id-data", |volume| volume.awaits_inventories = true).await;
+    assert!(message(move_to(&context, "data", "c").await).contains("has not reconnected"));
+    let request = AbandonVolumeRequest { volume: "data".into(), force: false };
+    assert!(message(abandon::abandon(&context, request).await).contains("use --force"));
+
+    let copy_id = list_copies(&context).await.remove(0).id;
+    let request = PromoteVolumeCopyRequest { volume: "data".into(), copy_id };
+    assert!(!copies::promote(&context, request).await.unwrap().volume.unwrap().is_in_doubt());
+}
+
+#[tokio::test]
 async fn move_requires_the_platform_and_the_resources_of_the_services() {
     let context = cluster().await;
     create_service(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();

@@ -18,9 +18,7 @@ pub async fn abandon(
     let volume = context
         .update_object(&request.volume, |tx| {
             let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
-            let is_available =
-                operation::copy_node(tx.view(), &volume).is_ok() || !volume.conflicts.is_empty();
-            if is_available && !request.force {
+            if operation::has_available_data(tx.view(), &volume) && !request.force {
                 return Err(ApiError::Conflict(format!(
                     "volume {} is available on node {}: use --force to discard its data",
                     volume.name(),

@@ -162,7 +162,7 @@ fn promote_in(
     let stored = view.by_name::<Volume>(&name).cloned();
     let is_stored = stored.is_some();
     let mut volume = stored.unwrap_or_else(|| new_volume(context, &view, &name, &source));
-    if chosen.role() == Role::Current && volume.conflicts.is_empty() {
+    if chosen.role() == Role::Current && !volume.is_in_doubt() {
         return Err(ApiError::Conflict(format!("this copy of volume {name} is already current")));
     }
 

@@ -79,8 +79,28 @@ pub fn ensure_idle(volume: &mut Volume, now: UnixTime) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the ready node that has the current copy. Fails if there is none.
+/// Returns the ready node that has the current copy. Fails if there is none, or if another copy may
+/// be newer.
 pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
+    let node = ready_owner(view, volume)?;
+    let name = volume.name();
+
+    let problem = if !volume.conflicts.is_empty() {
+        format!("has conflicting copies: see 'swarmctl volume copies {name}'")
+    } else if volume.awaits_inventories {
+        "may have a newer copy on a node that has not reconnected: see 'swarmctl volume ls'".into()
+    } else {
+        return Ok(node);
+    };
+    Err(ApiError::Conflict(format!("volume {name} {problem}")))
+}
+
+/// Returns whether the volume has data that a user could still choose to keep.
+pub fn has_available_data(view: &View, volume: &Volume) -> bool {
+    ready_owner(view, volume).is_ok() || !volume.conflicts.is_empty()
+}
+
+fn ready_owner<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {
     let hostname = &volume.hostname;
     let problem = match view.owner_of(volume) {
         None if volume.node_id().is_none() => "has no current copy".to_owned(),
@@ -88,9 +108,6 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
         Some(node) if !node.is_ready() => format!("is on node {hostname}, which is not ready"),
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             format!("no longer exists on node {hostname}")
-        }
-        Some(_) if !volume.conflicts.is_empty() => {
-            format!("has conflicting copies: see 'swarmctl volume copies {}'", volume.name())
         }
         Some(node) => return Ok(node),
     };

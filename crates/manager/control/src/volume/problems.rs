@@ -72,7 +72,10 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let can_return = is_node_down && volume.condition() != VolumeCondition::Missing;
     let alternative = if can_return { "bring its node back, or " } else { "" };
     let name = volume.name();
-    let remedy = if copies::has_alternative(view, volume) {
+    let is_only_waiting = volume.awaits_inventories && volume.conflicts.is_empty() && !is_node_down;
+    let remedy = if is_only_waiting {
+        "start the nodes that have not reconnected, and remove those that are lost".to_owned()
+    } else if copies::has_alternative(view, volume) {
         format!("{alternative}choose from 'swarmctl volume copies {name}', or restore a backup")
     } else {
         format!("{alternative}run 'swarmctl volume restore {name}'")

@@ -116,6 +116,15 @@ impl Scope {
             (local.volume_id(), &local.name, local.generation, local.external)
         }
 
+        if old.inventory_status != node.inventory_status {
+            self.all_volumes = true;
+            self.retry_waiting = true;
+        }
+        if old.sealed_copies != node.sealed_copies {
+            for copy in old.sealed_copies.iter().chain(&node.sealed_copies) {
+                self.add_volume(Id::new(&copy.volume_id));
+            }
+        }
         if old.volumes == node.volumes {
             return;
         }
@@ -200,6 +209,7 @@ fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
         || volume.node_id != old.node_id
         || volume.retained != old.retained
         || volume.conflicts != old.conflicts
+        || volume.awaits_inventories != old.awaits_inventories
         || volume.bound_services != old.bound_services
 }
 

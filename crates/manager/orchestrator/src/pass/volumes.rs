@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::{LocalVolume, Node, Task, Volume, VolumeBinding};
+use swarm_api::{CopyRef, LocalVolume, Node, Task, Volume, VolumeBinding};
 
 use super::Pass;
 
@@ -19,6 +19,8 @@ pub(crate) struct VolumeIndex {
     tasks_by_volume: MultiMap<IdBuf<Volume>, Task>,
     /// IDs of the nodes that report a volume, by volume name.
     nodes_by_name: MultiMap<String, Node>,
+    /// IDs of the nodes that report a sealed copy, by volume ID.
+    sealing_nodes: MultiMap<IdBuf<Volume>, Node>,
     /// IDs of the volumes with an operation in progress.
     pub(crate) busy_volumes: BTreeSet<IdBuf<Volume>>,
 }
@@ -38,8 +40,14 @@ impl VolumeIndex {
             for local in &old.volumes {
                 remove_entry(&mut self.nodes_by_name, local.name.as_str(), old.id());
             }
+            for copy in &old.sealed_copies {
+                remove_entry(&mut self.sealing_nodes, Id::<Volume>::new(&copy.volume_id), old.id());
+            }
         }
         if let Some(new) = new {
+            for copy in &new.sealed_copies {
+                insert_entry(&mut self.sealing_nodes, Id::<Volume>::new(&copy.volume_id), new.id());
+            }
             for local in &new.volumes {
                 insert_entry(&mut self.nodes_by_name, local.name.as_str(), new.id());
             }
@@ -146,6 +154,13 @@ impl Pass<'_> {
         let stored = self.cache.volumes().tasks_by_volume.get(volume_id);
         let ids = stored.into_iter().chain(self.volumes.bound_tasks.get(volume_id)).flatten();
         ids.filter_map(|id| self.task(id))
+    }
+
+    /// Returns the sealed copies of the volume that the nodes report.
+    pub(crate) fn sealed_copies(&self, volume_id: &Id<Volume>) -> Vec<&CopyRef> {
+        let node_ids = self.cache.volumes().sealing_nodes.get(volume_id).into_iter().flatten();
+        let copies = node_ids.filter_map(|id| self.node(id)).flat_map(|node| &node.sealed_copies);
+        copies.filter(|copy| copy.volume_id == volume_id.as_str()).collect()
     }
 
     /// Returns the inventory entries with this name, and their nodes.

@@ -23,7 +23,7 @@ use crate::volume::binding::{bind, ensure_volume, managed_claims};
 use crate::volume::site::{
     Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
 };
-use crate::volume::unmanaged;
+use crate::volume::{awaited_nodes_message, unmanaged};
 
 /// Leaves the choice of the node to the scheduler.
 const ANY_NODE: Option<&Id<Node>> = None;
@@ -117,6 +117,15 @@ impl StatefulScheduler<'_> {
         let claims = managed_claims(pass, service, spec, task.slot);
         if claims.is_empty() {
             return false;
+        }
+
+        // A volume that was created after the snapshot of a recovery must not start empty.
+        if let Some(new) = claims.iter().find(|claim| pass.volume_by_name(&claim.name).is_none())
+            && pass.all_nodes().any(Node::has_outdated_inventory)
+        {
+            let reason = awaited_nodes_message(pass.view, &new.name);
+            pass.set_observed_state(task.id(), TaskState::Pending, &reason);
+            return true;
         }
 
         // If a node already has data under the name of a new volume, the volume is created there,

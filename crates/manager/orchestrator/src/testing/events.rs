@@ -93,5 +93,8 @@ fn set_attachments(world: &World, node: &str, containers: usize) {
 
 /// Returns a config for `cases` cases that does not persist failures in the source tree.
 pub fn config_with_cases(cases: u32) -> ProptestConfig {
+    // The default configuration reads the variable.
+    let is_overridden = std::env::var_os("PROPTEST_CASES").is_some();
+    let cases = if is_overridden { ProptestConfig::default().cases } else { cases };
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }

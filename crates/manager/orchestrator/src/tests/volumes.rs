@@ -1,7 +1,7 @@
 //! Managed volumes: helpers shared by the placement, operation and property tests.
 
 use swarm_api::{
-    LocalVolume, Volume, VolumeCondition, VolumeOperation, VolumeOperationKind as Kind,
+    CopyRef, InventoryStatus, LocalVolume, Volume, VolumeCondition, VolumeOperation, VolumeOperationKind as Kind,
     VolumePhase, VolumeStage,
 };
 use swarm_spec::mount;

@@ -5,7 +5,7 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    CopyRef, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind,
+    CopyRef, InventoryStatus, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind,
 };
 
 use super::binding::sharing_services;
@@ -31,7 +31,8 @@ const MAX_GENERATION_GAP: u64 = 1 << 20;
 pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mut WakeupTime) {
     let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
     volume.retained.retain(|copy| pass.node(copy.node_id()).is_some());
-    if volume.pending_delete && volume.involved_nodes().next().is_none() {
+    let sealed = pass.sealed_copies(volume_id);
+    if volume.pending_delete && sealed.is_empty() && volume.involved_nodes().next().is_none() {
         return pass.volumes.removed_ids.push(volume_id.to_owned());
     }
 
@@ -42,8 +43,14 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         .map(|(node, local)| (node.id(), local.generation))
         .collect();
     recover_current_copy(pass, &mut volume, &reported);
-    record_conflicts(pass, &mut volume, &reported);
+    record_conflicts(pass, &mut volume, &reported, &sealed);
+    if volume.awaits_inventories {
+        volume.awaits_inventories = pass.all_nodes().any(Node::has_outdated_inventory);
+    }
     retain_outdated_copies(&mut volume, &reported, pass.now);
+    if volume.pending_delete || !volume.is_in_doubt() {
+        expire_uncommitted_copies(pass, &mut volume, &sealed);
+    }
 
     // An outdated copy may be the only data left while the current copy is unavailable.
     if volume.pending_delete || unavailable_reason(pass.view, &volume).is_none() {
@@ -99,33 +106,83 @@ fn max_plausible_generation(volume: &Volume) -> u64 {
 ///
 /// Suppose that a volume is restored on another node, and the cluster is then recovered from an
 /// earlier snapshot. Both nodes have a usable copy, and either may have received writes since. Only
-/// the user can choose between them.
-fn record_conflicts(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
-    let is_recovered = volume.recovered_generation != 0;
-    let is_owner_up = pass.owner_of(volume).is_some_and(|owner| !owner.is_down());
-    let oldest = match volume.recovered_generation {
-        // A second copy of the current generation comes from a cloned disk. It must not stop the
-        // tasks on the original.
-        0 if is_owner_up => volume.generation.saturating_add(1),
-        0 => volume.generation,
-        recovered => volume.generation.min(recovered.saturating_add(1)),
-    };
-    let conflicting = oldest..=max_plausible_generation(volume);
-
-    volume.conflicts.clear();
+/// the user can choose between them. The same applies to a sealed copy, whose operation may or may
+/// not have been committed.
+fn record_conflicts(
+    pass: &Pass<'_>,
+    volume: &mut Volume,
+    reported: &[(&Id<Node>, u64)],
+    sealed: &[&CopyRef],
+) {
+    let mut conflicts = Vec::new();
     for &(node_id, generation) in reported {
         // An owner with another generation reports its current copy as missing instead.
-        let is_on_other_node = volume.node_id().is_some_and(|owner| owner != node_id);
-        // A recovery also reverts the constraints, so they may exclude the node with the data.
-        if is_on_other_node
-            && (is_recovered || may_own(pass, volume, node_id))
-            && conflicting.contains(&generation)
-            && !is_retained(volume, node_id, generation)
-            && volume.conflicts.len() < MAX_CONFLICTS
+        let copy = CopyRef { node_id: node_id.into(), volume_id: volume.id.clone(), generation };
+        if volume.node_id() != Some(node_id)
+            && (may_be_newer(pass, volume, &copy) || may_be_original(pass, volume, &copy))
         {
-            let volume_id = volume.id.clone();
-            volume.conflicts.push(CopyRef { node_id: node_id.into(), volume_id, generation });
-            volume.last_generation = volume.last_generation.max(generation);
+            conflicts.push(copy);
+        }
+    }
+    for &copy in sealed {
+        if !is_expected(volume, copy) && may_be_newer(pass, volume, copy) {
+            conflicts.push(copy.clone());
+        }
+    }
+
+    conflicts.retain(|copy| {
+        !volume.pending_delete && !is_retained(volume, Id::new(&copy.node_id), copy.generation)
+    });
+    conflicts.truncate(MAX_CONFLICTS);
+    for copy in &conflicts {
+        volume.last_generation = volume.last_generation.max(copy.generation);
+    }
+    volume.conflicts = conflicts;
+}
+
+/// Returns whether the copy may be from a commit that a recovery has undone. Only a node's first
+/// inventory can contain such a copy. Otherwise, any worker could stop the tasks at any time.
+///
+/// A recovery also reverts the constraints, so it does not matter whether they exclude the node.
+fn may_be_newer(pass: &Pass<'_>, volume: &Volume, copy: &CopyRef) -> bool {
+    let Some(node) = pass.node(Id::new(&copy.node_id)) else { return false };
+    let oldest = volume.generation.min(volume.recovered_generation.saturating_add(1));
+
+    volume.recovered_generation != 0
+        && node.initial_copies.contains(copy)
+        && (oldest..=max_plausible_generation(volume)).contains(&copy.generation)
+}
+
+/// Returns whether the copy may be the current one, on an owner that has rejoined with a new ID.
+/// While the owner is up, such a copy comes from a cloned disk, and must not stop the tasks.
+fn may_be_original(pass: &Pass<'_>, volume: &Volume, copy: &CopyRef) -> bool {
+    volume.node_id().is_some()
+        && pass.owner_of(volume).is_none_or(Node::is_down)
+        && copy.generation == volume.generation
+        && may_own(pass, volume, Id::new(&copy.node_id))
+}
+
+/// Returns whether a sealed copy is about to be activated, or belongs to the operation in progress.
+fn is_expected(volume: &Volume, copy: &CopyRef) -> bool {
+    let is_current = copy.node_id == volume.node_id && copy.generation == volume.generation;
+    let operation = volume.operation.as_ref();
+    is_current || operation.is_some_and(|operation| operation.generation == copy.generation)
+}
+
+/// Makes the nodes delete the sealed copies of operations that ended without a commit. A node
+/// cannot decide that, because recovered managers may have lost the commit.
+fn expire_uncommitted_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef]) {
+    for &copy in sealed {
+        let node_id = Id::new(&copy.node_id);
+        let status = pass.node(node_id).map(Node::inventory_status);
+
+        if status == Some(InventoryStatus::Current)
+            && !is_expected(volume, copy)
+            && !is_retained(volume, node_id, copy.generation)
+            && volume.retained.len() < MAX_UNEXPIRED_COPIES
+        {
+            let retained = RetainedCopy::new(copy.node_id.clone(), copy.generation, pass.now);
+            volume.retained.push(RetainedCopy { expired: true, ..retained });
         }
     }
 }

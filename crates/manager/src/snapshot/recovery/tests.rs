@@ -127,6 +127,8 @@ async fn restores_snapshot_on_new_node() {
         VolumePhase::Canceled
     );
     assert!(view.get::<Volume>(Id::new("v1")).unwrap().last_generation >= MIN_SKIPPED_GENERATIONS);
+    assert!(view.get::<Volume>(Id::new("v1")).unwrap().awaits_inventories);
+    assert!(view.all::<Node>().all(Node::has_outdated_inventory));
     let managers: Vec<&str> = view
         .all::<Node>()
         .filter(|n| n.role() == NodeRole::Manager)

@@ -226,20 +226,40 @@ fn abandoned_volume_does_not_adopt_the_data_of_a_running_task() {
 }
 
 #[test]
-fn clone_or_excluded_node_cannot_stop_the_task() {
-    let mut world = world_with_db(|spec| constrain(spec, "node.id!=c"));
-    let volume = world.volume("data");
-    let report = |world: &mut World, node: &str, generation: u64| {
-        let (name, volume_id) = ("data".to_owned(), volume.id.clone());
-        world
-            .report_volume(node, LocalVolume { name, volume_id, generation, ..Default::default() });
-        world.converge();
-    };
+fn worker_cannot_stop_the_task_by_reporting_a_copy() {
+    for is_recovered in [false, true] {
+        let mut world = world_with_db(|_| {});
+        world.edit_volume("data", |volume| volume.recovered_generation = is_recovered.into());
+        let volume = world.volume("data");
+        let task_id = world.active_tasks("db")[0].id.clone();
 
-    report(&mut world, "b", volume.generation);
-    report(&mut world, "c", volume.generation + 1);
-    world.assert_runs_on("db", "a");
+        for generation in [volume.generation, volume.generation + 1] {
+            world.report_volume("b", copy_of(&volume, generation));
+            world.edit::<Node>("c", |node| {
+                let volume_id = volume.id.clone();
+                node.sealed_copies = vec![CopyRef { node_id: "c".into(), volume_id, generation }];
+                node.set_inventory_status(InventoryStatus::Current);
+            });
+            world.converge();
+            world.assert_runs_on("db", "a");
+            assert_eq!(world.active_tasks("db")[0].id, task_id);
+        }
 
-    report(&mut world, "b", volume.generation + 1);
-    assert!(world.pending_message("db").contains("may be newer"));
+        let retained = world.volume("data").retained;
+        assert!(retained.len() == 2 && retained.iter().all(|c| c.node_id == "c" && c.expired));
+    }
+}
+
+#[test]
+fn new_volume_waits_for_the_inventories_after_a_recovery() {
+    let mut world = World::new(&["a", "b"]);
+    world.edit::<Node>("b", |node| node.set_inventory_status(InventoryStatus::Outdated));
+    world.create_service("db", 1, with_volume);
+    world.converge();
+    assert!(world.pending_message("db").starts_with("node b has not reconnected"));
+
+    world.report_volume("b", LocalVolume { name: "data".into(), ..Default::default() });
+    world.edit::<Node>("b", |node| node.confirm_inventory(|_| true));
+    world.converge();
+    world.assert_runs_on("db", "b");
 }

@@ -37,7 +37,10 @@ enum Event {
     /// Removes both services and the volume.
     Prune,
     SaveSnapshot,
+    /// The nodes that are down reconnect only with a later `NodeUp`.
     RecoverSnapshot,
+    /// Runs steps until an operation is committed, and stops before its node activates the copy.
+    RunUntilCommit,
     /// Runs this many steps, so that other events also arrive in the middle of an operation.
     Run(usize),
 }
@@ -65,6 +68,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::Prune),
         2 => Just(Event::SaveSnapshot),
         2 => Just(Event::RecoverSnapshot),
+        2 => Just(Event::RunUntilCommit),
     ];
     prop_oneof![
         2 => deployment,
@@ -92,8 +96,8 @@ impl DiskCopy {
 #[derive(Debug, Default)]
 struct Disk {
     active: Option<DiskCopy>,
-    /// The result of a move or restore, and the kind of that operation.
-    staged: Vec<(DiskCopy, Kind)>,
+    /// The results of moves and restores.
+    sealed: Vec<DiskCopy>,
 }
 
 struct Model {
@@ -133,7 +137,8 @@ impl Model {
     }
 
     fn is_up(&self, node: &str) -> bool {
-        !self.world.get_node(node).is_down()
+        let view = self.world.store.view();
+        view.get::<Node>(swarm_api::id::Id::new(node)).is_some_and(|node| !node.is_down())
     }
 
     fn apply_and_settle(&mut self, event: Event) {
@@ -162,6 +167,7 @@ impl Model {
             Event::NodeUp(node) => self.world.set_node_state(NODES[node], NodeState::NodeReady),
             Event::SaveSnapshot if is_managed => self.snapshot = Some(self.world.store.view()),
             Event::RecoverSnapshot => self.recover(),
+            Event::RunUntilCommit => self.run_until_commit(),
             Event::Run(steps) => (0..steps).for_each(|_| self.step()),
             _ => {
                 if let Some(volume) = self.volume().filter(|volume| volume.operation.is_none()) {
@@ -172,7 +178,7 @@ impl Model {
     }
 
     fn apply_to_idle_volume(&mut self, event: Event, volume: &Volume) {
-        let has_data = volume.condition() == VolumeCondition::Present;
+        let has_data = volume.condition() == VolumeCondition::Present && !volume.is_in_doubt();
         match event {
             Event::Move(node) if has_data && NODES[node] != volume.node_id => {
                 self.world.start_operation("data", Kind::Move, NODES[node]);
@@ -220,9 +226,10 @@ impl Model {
         self.snapshot = None;
     }
 
-    /// Recovers the snapshot as a manager does. All nodes restart, and report their volumes.
+    /// Recovers the snapshot as a manager does. The tasks in it resume if their copy is active.
     fn recover(&mut self) {
         let Some(snapshot) = self.snapshot.clone() else { return };
+        let states = NODES.map(|node| self.world.get_node(node).status.unwrap().state());
         self.world.store = Store::from_view(&snapshot);
 
         // A user who has just abandoned the data loses nothing if earlier data returns.
@@ -238,30 +245,58 @@ impl Model {
             if volume.recovered_generation == 0 {
                 volume.recovered_generation = volume.generation;
             }
+            volume.awaits_inventories = true;
         });
 
-        for task in snapshot.all::<Task>().filter(|task| task.state() == TaskState::Running) {
-            self.world.report_state(&task.id, TaskState::Failed);
-        }
-        for node in NODES {
-            self.world.set_node_state(node, NodeState::NodeReady);
-            self.report_inventory(node);
+        for (node, state) in NODES.into_iter().zip(states) {
+            self.world.set_node_state(node, state);
+            self.world.edit::<Node>(node, |n| n.set_inventory_status(InventoryStatus::Outdated));
         }
     }
 
     /// Lets the managers and the nodes that are up react to each other once.
     fn step(&mut self) {
+        self.advance_operation();
+        self.stop_tasks();
+        self.reconcile_disks();
+        self.run_tasks();
+    }
+
+    fn run_until_commit(&mut self) {
+        for _ in 0..STEPS_TO_SETTLE {
+            if self.advance_operation() {
+                return;
+            }
+            self.stop_tasks();
+            self.reconcile_disks();
+            self.run_tasks();
+        }
+    }
+
+    /// Runs the first half of a step. Returns whether it has committed a move or restore.
+    fn advance_operation(&mut self) -> bool {
+        let before = self.volume();
         self.world.now += 10 * SECOND;
         self.world.run_passes();
         self.stop_tasks();
         self.reconcile_disks();
         self.run_operation();
-
-        // A node activates a committed copy in the same step, so it cannot fail in between.
         self.world.run_passes();
-        self.stop_tasks();
-        self.reconcile_disks();
-        self.run_tasks();
+
+        let Some(operation) = before.and_then(|volume| volume.operation) else { return false };
+        let Some(volume) = self.volume() else { return false };
+        if !operation.kind().creates_generation() || volume.generation != operation.generation {
+            return false;
+        }
+
+        // The user is now promised the backup's data, even if its node fails before activating it.
+        if operation.kind() == Kind::Restore {
+            let disk = &self.disks[&volume.node_id];
+            let mut copies = disk.sealed.iter().chain(&disk.active);
+            let restored = copies.find(|copy| copy.is(&volume.id, volume.generation)).unwrap();
+            self.acceptable = BTreeSet::from([restored.content]);
+        }
+        true
     }
 
     fn reconcile_disks(&mut self) {
@@ -269,6 +304,7 @@ impl Model {
             if self.is_up(node) {
                 self.retire_outdated_copy(node);
                 self.provide_current_copy(node);
+                self.delete_expired_copies(node);
                 self.report_inventory(node);
             }
         }
@@ -362,12 +398,8 @@ impl Model {
         let disk = self.disks.get_mut(node).unwrap();
 
         if disk.active.is_none() {
-            if let Some(index) = disk.staged.iter().position(|(copy, _)| is_current(copy)) {
-                let (copy, kind) = disk.staged.remove(index);
-                if kind == Kind::Restore {
-                    self.acceptable.insert(copy.content);
-                }
-                disk.active = Some(copy);
+            if let Some(index) = disk.sealed.iter().position(is_current) {
+                disk.active = Some(disk.sealed.remove(index));
             } else if volume.condition() == VolumeCondition::New {
                 let (volume_id, generation) = (volume.id.clone(), volume.generation);
                 disk.active = Some(DiskCopy { volume_id, generation, content: EMPTY });
@@ -378,6 +410,14 @@ impl Model {
         let condition = if exists { VolumeCondition::Present } else { VolumeCondition::Missing };
         if volume.condition() != condition {
             self.world.edit_volume("data", |volume| volume.set_condition(condition));
+        }
+    }
+
+    fn delete_expired_copies(&mut self, node: &str) {
+        let Some(volume) = self.volume() else { return };
+        let disk = self.disks.get_mut(node).unwrap();
+        for expired in volume.retained.iter().filter(|copy| copy.expired && copy.node_id == node) {
+            disk.sealed.retain(|copy| !copy.is(&volume.id, expired.generation));
         }
     }
 
@@ -392,8 +432,17 @@ impl Model {
                 ..LocalVolume::default()
             });
         }
-        if self.world.get_node(node).volumes != volumes {
-            self.world.edit::<Node>(node, |node| node.volumes.clone_from(&volumes));
+
+        let mut sealed_copies = Vec::new();
+        for DiskCopy { volume_id, generation, .. } in self.disks[node].sealed.iter().cloned() {
+            sealed_copies.push(CopyRef { node_id: node.into(), volume_id, generation });
+        }
+
+        let stored = self.world.get_node(node);
+        let mut reported = Node { volumes, sealed_copies, ..stored.clone() };
+        reported.confirm_inventory(|_| true);
+        if reported != stored {
+            self.world.edit::<Node>(node, |node| node.clone_from(&reported));
         }
     }
 
@@ -418,10 +467,10 @@ impl Model {
         match (content, operation.kind()) {
             (None, _) => self.world.report_stage("data", VolumeStage::Failed),
             (Some(content), Kind::Backup) => self.backup = Some(content),
-            (Some(content), kind) => {
+            (Some(content), _) => {
                 let volume_id = volume.id.clone();
                 let copy = DiskCopy { volume_id, generation: operation.generation, content };
-                self.disks.get_mut(&operation.node_id).unwrap().staged.push((copy, kind));
+                self.disks.get_mut(&operation.node_id).unwrap().sealed.push(copy);
             }
         }
     }
@@ -478,7 +527,15 @@ fn snapshot_from_before_a_restore_waits_for_a_decision() {
     }
     assert!(model.is_serving());
 
-    model.apply_and_settle(Event::RecoverSnapshot);
+    // The node with the older copy is back, and the one with the newer copy is not.
+    for event in [Event::NodeDown(spare), Event::NodeUp(lost), Event::RecoverSnapshot] {
+        model.apply(event);
+    }
+    model.apply(Event::Run(STEPS_TO_SETTLE));
+    let message = model.world.pending_message("db");
+    assert!(message.contains(&format!("node {} has not reconnected", NODES[spare])), "{message}");
+
+    model.apply_and_settle(Event::NodeUp(spare));
     assert!(!model.is_serving());
     let message = model.world.pending_message("db");
     assert!(message.contains("reports a copy that may be newer"), "{message}");
@@ -486,4 +543,41 @@ fn snapshot_from_before_a_restore_waits_for_a_decision() {
     model.apply_and_settle(Event::Restore(spare));
     assert!(model.is_serving());
     assert_eq!(model.volume().unwrap().conflicts, []);
+}
+
+#[test]
+fn restore_that_was_not_activated_before_a_recovery_waits_for_a_decision() {
+    for offset in [0, 1] {
+        let mut model = Model::new();
+        let destination = (model.owner() + offset) % NODES.len();
+        model.apply_and_settle(Event::Backup);
+        for event in [Event::SaveSnapshot, Event::Restore(destination), Event::RunUntilCommit] {
+            model.apply(event);
+        }
+
+        model.apply_and_settle(Event::RecoverSnapshot);
+        assert!(!model.is_serving());
+        assert_eq!(model.volume().unwrap().conflicts[0].node_id, NODES[destination]);
+        assert_eq!(model.disks[NODES[destination]].sealed.len(), 1);
+    }
+}
+
+#[test]
+fn tasks_resume_after_a_recovery_once_every_node_has_reported_or_is_removed() {
+    for is_removed in [false, true] {
+        let mut model = Model::new();
+        let absent = (model.owner() + 1) % NODES.len();
+        for event in [Event::SaveSnapshot, Event::NodeDown(absent), Event::RecoverSnapshot] {
+            model.apply_and_settle(event);
+        }
+        assert!(!model.is_serving());
+
+        if is_removed {
+            model.world.remove::<Node>(NODES[absent]);
+        } else {
+            model.apply(Event::NodeUp(absent));
+        }
+        model.apply(Event::Run(STEPS_TO_SETTLE));
+        assert!(model.is_serving());
+    }
 }
