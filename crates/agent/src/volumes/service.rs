@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Volume, VolumeOperationKind, sanitize};
@@ -88,6 +89,7 @@ impl VolumeDataService {
 
 impl VolumeData for VolumeDataService {
     type TransferStream = Chunks;
+    type ReadBackupsStream = BoxStream<'static, Result<ReadBackupsResponse, Status>>;
 
     async fn transfer(
         &self,
@@ -117,7 +119,7 @@ impl VolumeData for VolumeDataService {
     async fn read_backups(
         &self,
         request: Request<ReadBackupsRequest>,
-    ) -> Result<Response<ReadBackupsResponse>, Status> {
+    ) -> Result<Response<Self::ReadBackupsStream>, Status> {
         let caller = calling_node(&request)?;
         if !self.session.borrow().is_manager(&caller) {
             return Err(Status::permission_denied("only managers may list backups"));
@@ -135,8 +137,9 @@ impl VolumeData for VolumeDataService {
             Status::deadline_exceeded(format!("failed to list backups within {LIST_TIMEOUT:?}"))
         })?;
 
-        let backups = snapshots.map_err(list_status)?.into_iter().map(to_backup).collect();
-        Ok(Response::new(ReadBackupsResponse { backups }))
+        let backups = snapshots.map_err(list_status)?.into_iter().map(to_backup);
+        let responses = backups.map(|backup| ReadBackupsResponse { backup: Some(backup) });
+        Ok(Response::new(stream::iter(responses).map(Ok).boxed()))
     }
 }
 
