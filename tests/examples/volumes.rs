@@ -26,7 +26,7 @@ fn main() {
     let scratch = cluster.lab().dir().join("scratch");
     std::fs::create_dir_all(scratch.join("target")).unwrap();
     let target = scratch.join("target").display().to_string();
-    cluster.ctl("m1", &["backup-target", "create", "disk", &target]).ok();
+    cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &target]).ok();
     for (name, label, files) in
         [("large", "2 GB", LARGE_FILES), ("small", "200,000 files", SMALL_FILES)]
     {
@@ -54,15 +54,18 @@ fn create_volume(cluster: &Cluster, name: &str, files: &str) -> PathBuf {
 
 fn compare_backups(cluster: &Cluster, name: &str, label: &str, data: &Path, scratch: &Path) {
     let restic = format!(
-        "export RESTIC_PASSWORD=x RESTIC_REPOSITORY=repository; r='{} -q --no-cache'; \
-         $r init && $r backup {}",
-        find_tool("restic").display(),
-        data.display()
+        "RESTIC_PASSWORD=x RESTIC_REPOSITORY=repository {} -q --no-cache",
+        find_tool("restic").display()
     );
-    let peer = measure(|| shell(scratch, &restic));
-    let ours = measure(|| cluster.ctl("m1", &["volume", "backup", name, "--before", "true"]).ok());
-    shell(scratch, "rm -rf repository target/*");
-    print_comparison(&format!("backup, {label}"), &ours, &[("restic", peer)]);
+    let backup = ["volume", "backup", name, "--before", "date > /data/dump"];
+    shell(scratch, &format!("{restic} init"));
+
+    for kind in ["backup", "unchanged backup"] {
+        let peer = measure(|| shell(scratch, &format!("{restic} backup {}", data.display())));
+        let ours = measure(|| cluster.ctl("m1", &backup).ok());
+        print_comparison(&format!("{kind}, {label}"), &ours, &[("restic", peer)]);
+    }
+    shell(scratch, "rm -rf repository target/volumes/*");
 }
 
 /// Measures rsync from w1 to w2, unencrypted and over SSH.

@@ -164,7 +164,7 @@ fn operator_manages_only_the_volumes_of_its_stack() {
     cluster.wait_running("m1", "bank", 1);
     let target = remote.home.path().display().to_string();
     remote.ctl("ops", &format!("backup-target create disk {target}")).failure();
-    cluster.ctl("m1", &["backup-target", "create", "disk", &target]).ok();
+    cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &target]).ok();
     cluster.ctl("m1", &["volume", "backup", "bank_data"]).ok();
 
     let other = if cluster.task_hosts("m1", "shop_db") == ["m1"] { "w1" } else { "m1" };

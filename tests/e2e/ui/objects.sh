@@ -25,7 +25,7 @@ secrets: {password: {file: password}}
 YAML
 swarmctl stack deploy -d -c shop.yaml shop
 mkdir backups
-swarmctl backup-target create nas "$PWD/backups"
+swarmctl backup-target create --local nas "$PWD/backups"
 swarmctl network create spare
 swarmctl volume create scratch
 swarmctl run -d --name cache --stop-signal KILL -e TOKEN=hunter2 busybox \

@@ -33,7 +33,8 @@ impl Fixture {
     fn create_target(&self, name: &str, url: &str, password: &str) {
         let file = self.path(password);
         std::fs::write(&file, password).unwrap();
-        let args = ["backup-target", "create", name, url, "--password-file", &file];
+        let local = format!("--local={}", url.starts_with('/'));
+        let args = ["backup-target", "create", &local, name, url, "--password-file", &file];
         Outcome::run(self.cluster.ctl_command("m1", &args).envs(S3Server::CREDENTIALS)).ok();
     }
 
@@ -101,10 +102,13 @@ fn dump_keeps_the_task_running(fixture: &Fixture) {
 
 fn dump_is_loaded_and_checked(fixture: &Fixture) {
     let cluster = &fixture.cluster;
-    let file = "{services: {db: {image: busybox, stop_signal: KILL, volumes: [data:/data], \
+    let file = "{services: {db: {image: busybox, stop_signal: KILL, \
+        volumes: [{type: volume, source: data, target: /data, volume: {subpath: db}}], \
         command: sleep 1000, healthcheck: {test: test ! -e /data/bad, interval: 200ms}}}, \
         volumes: {data: {x-backup: {target: disk, healthcheck: true, \
         before: echo $$HOSTNAME > /data/dump, restore: mv /data/dump /data/$$(cat /data/name)}}}}";
+    fixture.ctl("volume create app_data");
+    std::fs::create_dir(data_dir(cluster, "m1", "app_data").join("db")).unwrap();
     cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -q -c - app")).ok();
     wait_on(cluster, "app_db", "m1");
 
@@ -124,13 +128,16 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
 fn incomplete_backups_displace_nothing(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     let policy = ",volume-label=swarm.backup.target=disk,volume-label=swarm.backup.keep=1,\
-        volume-label=swarm.backup.before=true";
+        volume-label=swarm.backup.before=date > /data/dump";
     create_stateful(cluster, "full", "m1", policy);
     exec(cluster, "full", "head -c 100000 /dev/urandom > /data/file");
     fixture.ctl("volume backup full");
     let good = fixture.ctl("volume backups -q full");
 
     assert_fails(cluster, "volume backup full --before 'missing_dump | gzip'", "missing_dump");
+    let nested = r#"volume backup full --before 'sh -c "missing_dump | gzip > /data/dump.gz"'"#;
+    assert_fails(cluster, nested, "empty when decompressed");
+    assert_fails(cluster, "volume backup full --before 'date > /tmp/dump'", "wrote no data");
     exec(cluster, "full", "rm /data/file");
     fixture.ctl("volume backup full");
     wait_output(cluster, "doctor", "--accept-shrink");
@@ -154,6 +161,8 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     assert_fails(cluster, "volume backup safe --target wrong", "password");
     fixture.create_target("gone", &fixture.path("unmounted"), "correct");
     assert_fails(cluster, "volume backup safe --target gone", "unmounted");
+    fixture.ctl(&format!("backup-target create share {}", fixture.path("target")));
+    assert_fails(cluster, "volume backup safe --target share", "not on a network filesystem");
     fixture.ctl("volume verify safe --target disk");
     let corrupt = "for pack in $(find . -type f -size +100k); do \
         dd if=/dev/zero of=$pack bs=64 seek=100 count=1 conv=notrunc; done";
@@ -185,7 +194,7 @@ fn scheduled_backup_runs_when_due() {
     let fixture = Fixture::new(0);
     let file = "{services: {db: {image: busybox, command: sleep 1000, stop_signal: KILL, \
         volumes: [data:/data]}}, volumes: {data: {x-backup: {target: disk, \
-        schedule: \"* * * * *\", before: touch /data/dump}}}}";
+        schedule: \"* * * * *\", before: date > /data/dump}}}}";
     let cluster = &fixture.cluster;
     cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -q -c - shop")).ok();
     support::eventually_within(std::time::Duration::from_secs(150), "a backup exists", || {

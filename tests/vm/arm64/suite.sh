@@ -32,7 +32,7 @@ check "exec works" prints hello swarmctl exec site cat /pages/index.html
 
 # The volume helper has a separate seccomp filter.
 mkdir /tmp/backups
-require "a backup target is created" swarmctl backup-target create local /tmp/backups
+require "a backup target is created" swarmctl backup-target create --local local /tmp/backups
 check "a volume is backed up" swarmctl volume backup --target local pages
 
 check "the service is removed" swarmctl service rm site

@@ -2,7 +2,7 @@
 //! paused containers' files, or stopping the tasks.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -51,7 +51,9 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };
-    operation.report_backup(to_backup(operation.run_snapshot_job(&job).await?));
+    let mut snapshot = operation.run_snapshot_job(&job).await?;
+    let mut warning = snapshot.lock_error.take().map(|error| error.message);
+    operation.report_backup(to_backup(snapshot));
     drop(clone);
 
     let previous_error = access.prune_error.take();
@@ -62,17 +64,18 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
             // The tasks stay stopped until the operation ends, so the pruning runs afterwards, when
             // no operation is left to report its error. The next backup reports it instead, just as
             // this one now reports the error of the previous pruning.
-            match previous_error {
-                Some(error) => operation.report_warning(&error),
-                None => operation.clear_warning(),
-            }
+            warning = warning.or(previous_error);
             let volume = operation.name().to_owned();
             follow_up = Some(prune_after_operation(prune, volume, access).boxed());
         } else if let Err(error) = prune.await {
-            operation.report_warning(&error.to_string());
+            warning = warning.or(Some(error.to_string()));
         }
     }
 
+    match warning {
+        Some(warning) => operation.report_warning(&warning),
+        None => operation.clear_warning(),
+    }
     operation.report_stage(VolumeStage::Finished);
     Ok(follow_up)
 }
@@ -120,7 +123,10 @@ async fn make_consistent(
                 ),
             }
         } else if let Some(container) = dump_container(operation) {
+            let started_at = SystemTime::now();
             dump(operation, &container).await?;
+            let check = Job::CheckDump { source: source.to_owned(), started_at };
+            operation.run_without_progress(&check).await?;
             return Ok((BackupConsistency::Dump, None));
         }
     }

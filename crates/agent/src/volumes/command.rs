@@ -9,7 +9,12 @@ use std::time::Duration;
 const OUTPUT_TAIL_LEN: usize = 400;
 
 /// Runs `$1` with `errexit` and `pipefail`, or else falls through to the text that follows.
+///
+/// Bash enables the options that it inherits in `SHELLOPTS`, so they also apply to its scripts. In
+/// Bash itself the variable is read-only, and lists the current options, including `posix` for `sh`.
 const STRICT_SHELL: &str = "\
+    if [ -n \"${BASH_VERSION-}\" ]; then set +o posix; export SHELLOPTS; \
+    else export SHELLOPTS=errexit:pipefail; fi; \
     if (set -o pipefail) 2>/dev/null; then set -eo pipefail; eval \"shift; $1\"; exit; fi; \
     if command -v bash >/dev/null; then exec bash -eo pipefail -c \"$1\"; fi; ";
 const WITHOUT_PIPEFAIL: &str = "set -e; eval \"shift; $1\"";
@@ -72,6 +77,17 @@ mod tests {
         let error = check_exit(2, output.as_bytes()).unwrap_err().to_string();
         assert!(error.starts_with("exit code 2: ") && error.ends_with("role does not exist"));
         assert!(error.len() < 2 * OUTPUT_TAIL_LEN && !error.contains('\n'), "{error}");
+    }
+
+    #[test]
+    fn nested_bash_inherits_the_options() {
+        for (script, succeeds) in [("false | true", false), ("false; true", false), (":", true)] {
+            let args = shell_args(&format!("bash -c '{script}'"));
+            for shell in ["/bin/sh", "/bin/bash"] {
+                let status = Command::new(shell).args(&args[1..]).status().unwrap();
+                assert_eq!(status.success(), succeeds, "{script} in {shell}");
+            }
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
         KnownBackups::InRepository => Expected::Repository,
     };
 
-    let BackupRepository { url, path, region, ca_pem, credentials, .. } = repository.clone();
+    let BackupRepository { url, path, region, ca_pem, credentials, is_local, .. } = repository.clone();
     let credentials = credentials.unwrap_or_default();
     let storage = match Location::parse(&backup::repository_url(&url, &path))? {
         Location::Directory(_) => Storage::Directory { target: url.into(), path: path.into() },
@@ -26,7 +26,7 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
             secret_access_key: credentials.secret_access_key,
         }),
     };
-    Ok(Repository { storage, password: credentials.password, expected })
+    Ok(Repository { storage, password: credentials.password, expected, is_local })
 }
 
 /// Converts a snapshot to its API representation.

@@ -9,6 +9,7 @@
 //! - `source` and `node`: reading a volume. `tree` and `blob`: reading a snapshot. `writer`:
 //!   writing a volume.
 //! - `change_time`: recognizing unchanged files. `shrink`: recognizing suspiciously small backups.
+//! - `share`: recognizing a share that is not mounted. `dump`: recognizing a failed dump.
 //! - `create`, `forget`, `restore` and `snapshot`: the jobs.
 
 mod backend;
@@ -16,6 +17,7 @@ mod blob;
 mod change_time;
 mod cipher;
 mod create;
+pub mod dump;
 mod error;
 mod forget;
 mod key;
@@ -24,6 +26,7 @@ mod node;
 mod progress;
 mod repository;
 mod restore;
+pub mod share;
 mod shrink;
 mod snapshot;
 mod source;

@@ -6,6 +6,7 @@
 //! socket. Standard input and output carry the data of a transfer.
 
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,8 @@ pub enum Job {
     /// Clones `source` into the empty directory `destination` with reflinks. Fails with
     /// [`ErrorKind::Unsupported`] if the filesystem has none.
     Reflink { source: PathBuf, destination: PathBuf },
+    /// Fails unless a command that started at `started_at` has left a plausible dump in `source`.
+    CheckDump { source: PathBuf, started_at: SystemTime },
     /// Opens the repository, and creates it if it does not exist and is not [`Expected`] to.
     Prepare { repository: Repository },
     /// Creates a snapshot of `source` in an existing repository.
@@ -68,7 +71,7 @@ impl Job {
 
     pub(crate) fn repository_mut(&mut self) -> Option<&mut Repository> {
         match self {
-            Self::Send { .. } | Self::Receive { .. } | Self::Reflink { .. } => None,
+            Self::Send { .. } | Self::Receive { .. } | Self::Reflink { .. } | Self::CheckDump { .. } => None,
             Self::Prepare { repository }
             | Self::Backup { repository, .. }
             | Self::Forget { repository, .. }
@@ -84,6 +87,8 @@ pub struct Repository {
     pub storage: Storage,
     pub password: String,
     pub expected: Expected,
+    /// Whether [`Job::Prepare`] accepts a directory that is not on a network filesystem.
+    pub is_local: bool,
 }
 
 /// The parts that must already exist. A job fails with [`ErrorKind::NotFound`] instead of creating
@@ -155,6 +160,9 @@ pub struct Snapshot {
     pub consistency: String,
     /// If the snapshot is much smaller than the last regular one, the size of that one.
     pub shrunk_from_bytes: Option<u64>,
+    /// For a new snapshot, the failure to remove the repository's lock afterwards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lock_error: Option<JobError>,
 }
 
 /// Instruction for a running job.

@@ -109,6 +109,7 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     let lists = matches!(job, Job::List { .. });
     let Some(repository) = job.repository_mut() else { return Ok(true) };
     let expected = repository.expected;
+    let requires_share = creates && !repository.is_local;
     let Storage::Directory { target, path } = &mut repository.storage else { return Ok(true) };
     let dir = target.join(&*path);
 
@@ -118,6 +119,10 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     // The target is never created, because it is usually on a filesystem that must be mounted
     // first.
     let is_empty = target.read_dir().map_err(unreachable)?.next().is_none();
+    if requires_share {
+        backup::share::require(target)?;
+    }
+
     let is_lost = |exists: bool| match expected {
         Expected::Nothing => false,
         Expected::NonEmptyTarget => is_empty,
@@ -149,7 +154,7 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
 fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
 
-    if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::Backup { source, .. } = job
+    if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::CheckDump { source, .. } | Job::Backup { source, .. } = job
     {
         directories.push(relocate_path(source, SOURCE_DIR, false));
     }
@@ -190,6 +195,9 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
             copy::reflink(&source, &destination).map(|()| Vec::new())
         }
 
+        Job::CheckDump { source, started_at } => {
+            backup::dump::check(&source, started_at).map(|()| Vec::new())
+        }
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
         Job::Backup { repository, source, origin, hostname, consistency, accept_shrink } => {
             let options = backup::CreateOptions { origin, hostname, consistency, accept_shrink };

@@ -40,6 +40,7 @@ impl Fixture {
                 storage,
                 password: "secret".into(),
                 expected: Expected::Nothing,
+                is_local: true,
             },
         }
     }
@@ -305,4 +306,14 @@ async fn empty_mount_point_does_not_get_a_new_repository() {
     assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::NotFound);
     fixture.repository.expected = Expected::NonEmptyTarget;
     fixture.prepare().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn share_that_was_never_mounted_gets_no_repository() {
+    let mut fixture = Fixture::new();
+    fixture.repository.is_local = false;
+    let error = fixture.prepare().await.unwrap_err();
+    assert!(error.message.contains("is not on a network filesystem"), "{error}");
+    assert_eq!(fs::read_dir(&fixture.target).unwrap().count(), 0);
 }

@@ -127,6 +127,7 @@ impl Engine {
         let root = &self.inner.config.root;
         let target = mount.target.clone();
         let options = BindOptions {
+            subpath: mount.options.subpath.clone(),
             create_source: mount.options.create_source,
             writable_submounts: mount.options.writable_submounts,
             ..BindOptions::default()

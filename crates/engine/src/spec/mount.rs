@@ -26,8 +26,8 @@ impl Mount {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountOptions {
-    /// Relative path of the file or directory to mount from a volume or an image. If empty, the
-    /// root is mounted.
+    /// Relative path of the file or directory to mount from a volume, an image or a host directory.
+    /// It cannot lead out of that source. If empty, the root is mounted.
     pub subpath: PathBuf,
     /// Creates a missing bind source as a directory.
     pub create_source: bool,

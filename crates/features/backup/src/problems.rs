@@ -59,7 +59,7 @@ const BACKUP_OVERDUE: Kind = Kind::new(
 const BACKUP_RETENTION_FAILED: Kind = Kind::new(
     "backup-retention-failed",
     Severity::Warning,
-    "Old backups of a volume could not be deleted.",
+    "Old backups of a volume, or the lock of their repository, could not be deleted.",
 );
 
 pub(crate) struct VolumeBackups;

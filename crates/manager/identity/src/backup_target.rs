@@ -21,12 +21,12 @@ pub fn stored_credentials<'v>(
 pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
     let found = find(view, target)?;
     let known_backups = known_backups(view, found, path).into();
-    let BackupTarget { url, region, ca_pem, .. } = found.clone();
+    let BackupTarget { url, region, ca_pem, is_local, .. } = found.clone();
     let stored = stored_credentials(view, target)?;
 
     let password = swarm_ca::repository_password(&stored.password, path);
     let credentials = Some(BackupCredentials { password, ..stored.clone() });
-    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials, known_backups })
+    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials, known_backups, is_local })
 }
 
 /// Returns where the cluster has stored backups in the target, relative to the repository `path`.

@@ -252,8 +252,9 @@ fn to_engine_mount(mount: &Mount, expander: &Expander<'_>) -> Result<engine::Mou
     };
 
     let subpath = match mount.r#type() {
-        Type::Image => &mount.image_subpath,
-        _ => &mount.volume_subpath,
+        Type::Image => mount.image_subpath.as_str(),
+        Type::Volume => &mount.volume_subpath,
+        _ => "",
     };
     let options = engine::MountOptions {
         subpath: subpath.into(),

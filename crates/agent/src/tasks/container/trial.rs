@@ -99,7 +99,7 @@ async fn run_container(
     let images = original.fetch_images().await?;
 
     let mut spec = controller.build_spec(&images).await?;
-    adapt_spec(&mut spec, trial)?;
+    adapt_spec(&mut spec, trial);
     controller.create_from_spec(spec).await?;
 
     let engine = &controller.node.engine;
@@ -138,7 +138,7 @@ async fn run_container(
 }
 
 /// Replaces the command and the mounts, and removes the hooks and the log driver.
-fn adapt_spec(spec: &mut ContainerSpec, trial: &Trial) -> Result<(), StepError> {
+fn adapt_spec(spec: &mut ContainerSpec, trial: &Trial) {
     spec.post_start.clear();
     spec.pre_stop.clear();
     spec.log_config = LogConfig::default();
@@ -150,18 +150,16 @@ fn adapt_spec(spec: &mut ContainerSpec, trial: &Trial) -> Result<(), StepError> 
     }
 
     for mount in std::mem::take(&mut spec.mounts) {
-        spec.mounts.extend(adapt_mount(mount, trial)?);
+        spec.mounts.extend(adapt_mount(mount, trial));
     }
-    Ok(())
 }
 
 /// Returns the mount for a trial, or `None` if it would give access to live data.
-fn adapt_mount(mount: Mount, trial: &Trial) -> Result<Option<Mount>, StepError> {
+fn adapt_mount(mount: Mount, trial: &Trial) -> Option<Mount> {
+    let mut options = MountOptions::default();
     let kind = match &mount.kind {
         MountKind::Volume { name, read_only, .. } if *name == trial.volume => {
-            if !mount.options.subpath.as_os_str().is_empty() {
-                return Err(fatal("restored data cannot be mounted with a subpath"));
-            }
+            options.subpath.clone_from(&mount.options.subpath);
             MountKind::Bind {
                 source: trial.dir.clone(),
                 read_only: *read_only,
@@ -174,11 +172,11 @@ fn adapt_mount(mount: Mount, trial: &Trial) -> Result<Option<Mount>, StepError> 
         MountKind::Bind { source, read_only, .. } => {
             let is_socket = mount.options.requested_source.is_some()
                 || source.extension().is_some_and(|extension| extension == "sock");
-            return Ok((*read_only && !is_socket).then_some(mount));
+            return (*read_only && !is_socket).then_some(mount);
         }
-        MountKind::Tmpfs { .. } | MountKind::Image { .. } => return Ok(Some(mount)),
+        MountKind::Tmpfs { .. } | MountKind::Image { .. } => return Some(mount),
     };
-    Ok(Some(Mount { target: mount.target, kind, options: MountOptions::default() }))
+    Some(Mount { target: mount.target, kind, options })
 }
 
 async fn remove_container(controller: &ContainerController) -> Result<(), StepError> {

@@ -44,7 +44,7 @@ pub fn create(
     // Despite its name, this option makes the library compare the inode numbers.
     options.parent_opts.ignore_inode = true;
 
-    with_lock(&files, Mode::Shared, || {
+    let unlocked = with_lock(&files, Mode::Shared, || {
         let source = Source::new(dir, origin, backend.clone(), control)?;
         if !accept_shrink
             && let Some(tag) = shrink::tag_for(source.total_bytes(), &read_all(&files, &handle)?)
@@ -60,7 +60,8 @@ pub fn create(
         check_complete(&files, &index, &snapshot, source.entry_count())?;
         backend.commit_snapshot()?;
         Ok(summarize(&snapshot))
-    })
+    })?;
+    Ok(Snapshot { lock_error: unlocked.removal.err(), ..unlocked.value })
 }
 
 /// Checks that the snapshot has `expected` entries and that their contents are in the index. The

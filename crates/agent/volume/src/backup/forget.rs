@@ -23,14 +23,15 @@ pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
     let (files, handle) = repository::open(repository)?;
     let backend = &files.backend;
 
-    with_lock(&files, Mode::Exclusive, || {
+    let unlocked = with_lock(&files, Mode::Exclusive, || {
         backend.store.remove_incomplete()?;
 
         let expired = expired_ids(&policy, snapshot::read_all(&files, &handle)?, &Zoned::now());
         let expired = backend.convert("apply the retention policy", expired)?;
         backend.convert("delete snapshots", handle.delete_snapshots(&expired))?;
         prune(&files, &handle)
-    })
+    })?;
+    unlocked.removal
 }
 
 /// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a

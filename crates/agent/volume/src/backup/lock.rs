@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::cipher::hash;
 use super::error::{Result, corrupt, other};
 use super::repository::Files;
-use crate::job::ErrorKind;
+use crate::job::{ErrorKind, JobError};
 
 const LOCK_DIR: &str = "locks";
 /// User name in the locks of this program.
@@ -76,35 +76,61 @@ impl Lock {
     }
 }
 
+/// Result of work that has succeeded under a lock.
+#[derive(Debug)]
+pub struct Unlocked<T> {
+    pub value: T,
+    /// Failure to remove the lock, which then blocks other processes until it is stale.
+    pub removal: Result<()>,
+}
+
 /// Runs `work` while holding a lock. Fails if another process holds a conflicting one.
-pub fn with_lock<T>(files: &Files, mode: Mode, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let mut id = write(files, mode)?;
-    let result = check_conflicts(files, mode, id).and_then(|()| {
+pub fn with_lock<T>(
+    files: &Files,
+    mode: Mode,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<Unlocked<T>> {
+    let first_id = write(files, mode)?;
+    let mut ids = vec![first_id];
+    let result = check_conflicts(files, mode, first_id).and_then(|()| {
         std::thread::scope(|scope| {
             // Dropping the sender after `work` ends the thread.
             let (_running, finished) = mpsc::channel();
-            let id = &mut id;
-            scope.spawn(move || refresh(files, mode, id, &finished));
+            let ids = &mut ids;
+            scope.spawn(move || refresh(files, mode, ids, &finished));
             work()
         })
     });
 
-    // Skip the removal if the storage is unreachable, and ignore its failure. A remaining lock
-    // becomes stale, so it is not worth waiting for another timeout or failing the job.
-    let is_unreachable = result.as_ref().is_err_and(|error| error.kind == ErrorKind::Unreachable);
-    if !is_unreachable {
-        let _ = files.backend.store.remove(&path(id));
+    match result {
+        Ok(value) => Ok(Unlocked { value, removal: remove(files, &ids) }),
+        // An attempt to remove the lock would only wait for another timeout.
+        Err(error) if error.kind == ErrorKind::Unreachable => Err(error),
+        Err(error) => match remove(files, &ids) {
+            Ok(()) => Err(error),
+            Err(removal) => Err(JobError::new(error.kind, format!("{error}; {removal}"))),
+        },
     }
-    result
+}
+
+fn remove(files: &Files, ids: &[Id]) -> Result<()> {
+    for id in ids {
+        files.backend.store.remove(&path(*id)).map_err(|error| {
+            JobError::new(error.kind, format!("the backup repository remains locked: {error}"))
+        })?;
+    }
+    Ok(())
 }
 
 /// Replaces the lock periodically until `finished` is disconnected. If that keeps failing, the
-/// lease ends the job.
-fn refresh(files: &Files, mode: Mode, id: &mut Id, finished: &Receiver<()>) {
+/// lease ends the job. `ids` are the lock files that have not been removed.
+fn refresh(files: &Files, mode: Mode, ids: &mut Vec<Id>, finished: &Receiver<()>) {
     while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         if let Ok(new_id) = write(files, mode) {
-            let _ = files.backend.store.remove(&path(*id));
-            *id = new_id;
+            if remove(files, ids).is_ok() {
+                ids.clear();
+            }
+            ids.push(new_id);
         }
     }
 }
@@ -181,7 +207,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::Directory { target: dir.path().into(), path: "".into() };
         let location =
-            Repository { storage, password: "password".into(), expected: Expected::Nothing };
+            Repository { storage, password: "password".into(), expected: Expected::Nothing, is_local: true };
         repository::prepare(&location).unwrap();
         let (files, _) = repository::open(&location).unwrap();
         let nest = |outer, inner| with_lock(&files, outer, || with_lock(&files, inner, || Ok(())));
@@ -190,6 +216,13 @@ mod tests {
             assert!(nest(outer, inner).unwrap_err().message.contains("is locked by PID"));
         }
         assert_eq!(files.backend.store.list(LOCK_DIR).unwrap(), []);
+
+        // A directory in the place of the lock cannot be removed like a file.
+        let unlocked = with_lock(&files, Mode::Shared, || {
+            let lock = dir.path().join(path(files.backend.store.list(LOCK_DIR)?[0].0));
+            std::fs::remove_file(&lock).and_then(|()| std::fs::create_dir(&lock)).map_err(other)
+        });
+        assert!(unlocked.unwrap().removal.unwrap_err().message.contains("remains locked"));
     }
 
     #[test]

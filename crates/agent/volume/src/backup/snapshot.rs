@@ -59,5 +59,6 @@ pub fn summarize(snapshot: &SnapshotFile) -> Snapshot {
         hostname: snapshot.hostname.clone(),
         consistency: consistency.unwrap_or_default().to_owned(),
         shrunk_from_bytes: super::shrink::shrunk_from(snapshot),
+        lock_error: None,
     }
 }

@@ -154,7 +154,7 @@ impl Read for Contents {
 
 /// Depth-first traversal in the order of a snapshot. Contains the paths that remain, in reverse
 /// order.
-struct Walk(Vec<PathBuf>);
+pub(super) struct Walk(pub Vec<PathBuf>);
 
 impl Walk {
     /// Returns the metadata of `path`, and queues its children if it is a directory.
@@ -189,7 +189,8 @@ impl Iterator for Walk {
     }
 }
 
-fn unless_deleted<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>> {
+/// Converts an error of reading `path`, and maps a deleted file to `None`.
+pub(super) fn unless_deleted<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

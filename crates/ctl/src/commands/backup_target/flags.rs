@@ -30,6 +30,10 @@ pub struct TargetFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL")]
     cluster_snapshots: Option<bool>,
+    /// Allow a directory that is not on a network filesystem. Its backups are lost with the node
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          value_name = "BOOL")]
+    local: Option<bool>,
 }
 
 impl TargetFlags {
@@ -42,6 +46,7 @@ impl TargetFlags {
             target.ca_pem = read_utf8(file).await?;
         }
         target.cluster_snapshots = self.cluster_snapshots.unwrap_or(target.cluster_snapshots);
+        target.is_local = self.local.unwrap_or(target.is_local);
 
         Ok(BackupCredentials {
             password: read_secret(self.password_file.as_deref()).await?,

@@ -42,6 +42,7 @@ fn row(target: &BackupTarget, now: SystemTime) -> Record {
         .set("Name", &target.name)
         .set("URL", &target.url)
         .set("Region", &target.region)
+        .set("Local", target.is_local)
         .set("ClusterSnapshots", target.cluster_snapshots)
         .set("LastSnapshot", format_ago(uploaded_at, now))
         .set("Error", &target.snapshot_error)

@@ -23,6 +23,8 @@ pub(super) fn target(target: &BackupTarget) -> Result<(), ApiError> {
 
     let problem = if is_directory(target) && !(region.is_empty() && ca_pem.is_empty()) {
         "a region and CA certificates apply only to S3, not to a directory".into()
+    } else if target.is_local && !is_directory(target) {
+        "--local applies only to a directory, not to S3".into()
     } else if !has_valid_region {
         format!("invalid region: expected at most {MAX_REGION_LEN} letters, digits, '-' and '_'")
     } else if ca_pem.len() > MAX_CA_BYTES {

@@ -71,7 +71,7 @@ pub fn of_verifications(volume: &Volume, now: UnixTime) -> Health {
     Health::new(status.verified_at, &status.verify_error, status.next_verify_at, now)
 }
 
-/// Returns why the last backup failed to delete old ones, if it did.
+/// Returns why the last backup failed to delete old ones or its lock, if it did.
 pub fn retention_error(volume: &Volume) -> Option<String> {
     let last_backup = volume.history.iter().rfind(|operation| {
         operation.kind() == VolumeOperationKind::Backup
