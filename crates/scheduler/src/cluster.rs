@@ -11,6 +11,7 @@ use swarm_api::{GenericResource, Node, PlacementStrategy, Service, Task, TaskSta
 
 use crate::node::{NodeInfo, PlacedTask};
 use crate::nodes::Nodes;
+use crate::preempt::DisruptionBudget;
 use crate::ranking_cache::Rankings;
 use crate::reservation::RecentReservations;
 
@@ -22,6 +23,8 @@ pub struct ClusterView {
     pub strategy: PlacementStrategy,
     /// Priorities by service ID if preemption is enabled; `None` if it is disabled.
     pub priorities: Option<HashMap<IdBuf<Service>, i32>>,
+    /// Limits on the preemption of the services that have one.
+    pub disruption_budgets: HashMap<IdBuf<Service>, DisruptionBudget>,
     pub(crate) rankings: Rankings,
     pub(crate) reservations: RecentReservations,
 }

@@ -35,6 +35,7 @@ pub use explain::{NodeFit, explain};
 pub use filter::matches_placement;
 pub use group::{Candidate, Decision, Outcome, Predecessor, Preemption, TaskGroup};
 pub use node::NodeInfo;
+pub use preempt::DisruptionBudget;
 pub use rebalance::{Imbalance, Move, RebalanceLimits, rebalance};
 pub use reservation::Reservation;
 pub use resources::NodeResources;

@@ -1,10 +1,10 @@
 //! Preemption of lower-priority tasks. Resources of tasks that are already stopping are treated as
 //! free, so no task is preempted unnecessarily.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use swarm_api::id::IdBuf;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Node, Service, Task};
 
 use crate::cluster::ClusterView;
@@ -12,6 +12,23 @@ use crate::filter::Filter;
 use crate::group::{Candidate, Preemption};
 use crate::node::{NodeInfo, PlacedTask};
 use crate::search::NodeSearch;
+
+/// Limit on the tasks of one service that preemption may stop.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DisruptionBudget {
+    /// The tasks that count against the budget. The others are not available anyway.
+    pub serving: HashSet<IdBuf<Task>>,
+    /// Number of those tasks that may still be stopped.
+    pub remaining: usize,
+}
+
+impl DisruptionBudget {
+    /// Returns whether `task_id` may stop in addition to `victims`.
+    fn allows<'a>(&self, task_id: &Id<Task>, victims: impl Iterator<Item = &'a IdBuf<Task>>) -> bool {
+        !self.serving.contains(task_id)
+            || victims.filter(|id| self.serving.contains(*id)).count() < self.remaining
+    }
+}
 
 /// The tasks that must stop on a node for one more task to fit.
 #[derive(Default)]
@@ -34,7 +51,7 @@ pub(crate) fn preempt(
     search: &NodeSearch<'_>,
     task: &Candidate<'_>,
 ) -> Option<Preemption> {
-    let ClusterView { nodes, priorities, rankings, .. } = cluster;
+    let ClusterView { nodes, priorities, disruption_budgets, rankings, .. } = cluster;
     let priorities = priorities.as_ref()?;
     rankings.invalidate();
 
@@ -43,7 +60,7 @@ pub(crate) fn preempt(
         if Filter::NODE_FILTERS.into_iter().any(|filter| search.requirements.fails(filter, info)) {
             continue;
         }
-        let Some(victims) = select_victims(Arc::make_mut(info), search, priorities) else {
+        let Some(victims) = select_victims(Arc::make_mut(info), search, priorities, disruption_budgets) else {
             continue;
         };
         if best.as_ref().is_none_or(|(_, cheapest)| victims.cost() < cheapest.cost()) {
@@ -56,6 +73,11 @@ pub(crate) fn preempt(
     let info = Arc::make_mut(nodes.get_mut(&node_id)?);
     for id in &victims.task_ids {
         if let Some(placed) = info.release(id) {
+            if let Some(budget) = disruption_budgets.get_mut(placed.reservation.service_id.as_id())
+                && budget.serving.remove(id)
+            {
+                budget.remaining = budget.remaining.saturating_sub(1);
+            }
             info.insert_task(id, PlacedTask { active: false, ..placed });
         }
     }
@@ -64,12 +86,14 @@ pub(crate) fn preempt(
     Some(Preemption { node_id, victims: victims.task_ids })
 }
 
-/// Returns the tasks that must be preempted for one more task to fit, or `None` if preempting all
-/// tasks of lower priority is not enough. Tries removals on `info`, and restores it afterwards.
+/// Returns the tasks that must be preempted for one more task to fit, or `None` if those of lower
+/// priority that `budgets` allow are not enough. Tries removals on `info`, and restores it
+/// afterwards.
 fn select_victims(
     info: &mut NodeInfo,
     search: &NodeSearch<'_>,
     priorities: &HashMap<IdBuf<Service>, i32>,
+    budgets: &HashMap<IdBuf<Service>, DisruptionBudget>,
 ) -> Option<Victims> {
     let mut removed = release_stopping_tasks(info);
 
@@ -78,18 +102,21 @@ fn select_victims(
     for (id, placed) in &info.tasks {
         let priority = priorities.get(placed.reservation.service_id.as_id()).copied().unwrap_or(0);
         if priority < own_priority {
-            candidates.push((priority, id.as_id().to_owned()));
+            let budget = budgets.get(placed.reservation.service_id.as_id());
+            candidates.push((priority, id.as_id().to_owned(), budget));
         }
     }
-    candidates.sort_unstable();
+    candidates.sort_unstable_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
 
     // Remove tasks, lowest priority first, until the new one fits.
-    let mut released = Vec::new();
-    for (priority, id) in candidates {
+    let mut released: Vec<(i32, IdBuf<Task>, PlacedTask)> = Vec::new();
+    for (priority, id, budget) in candidates {
         if fits(search, info) {
             break;
         }
-        if let Some(placed) = info.release(&id) {
+        if budget.is_none_or(|budget| budget.allows(&id, released.iter().map(|(_, id, _)| id)))
+            && let Some(placed) = info.release(&id)
+        {
             released.push((priority, id, placed));
         }
     }

@@ -10,6 +10,7 @@ use swarm_scheduler::{Candidate, ClusterView, Decision, Outcome, Preemption, Tas
 use super::allocate::{AllocationError, IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
+use super::slot::disruption::preemption_budget;
 
 mod batch;
 mod predecessor;
@@ -298,6 +299,11 @@ fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
         cluster.priorities = Some(
             prioritized.map(|service| (service.id().to_owned(), service.priority())).collect(),
         );
+        for service in pass.all_services() {
+            if let Some(budget) = preemption_budget(pass, service) {
+                cluster.disruption_budgets.insert(service.id().to_owned(), budget);
+            }
+        }
     }
 }
 
@@ -314,4 +320,5 @@ fn revert_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
 
     cluster.strategy = PlacementStrategy::default();
     cluster.priorities = None;
+    cluster.disruption_budgets.clear();
 }

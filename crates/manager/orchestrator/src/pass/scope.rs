@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeStage,
+    Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, TaskState, Volume,
+    VolumeStage,
 };
 use swarm_raft_store::{Action, Change, View};
 use swarm_spec::volume::claim;
@@ -151,6 +152,11 @@ impl Scope {
             self.nodes.insert(node_id.to_owned());
         }
         self.retry_waiting |= frees_resources;
+
+        // A stateful task that has started restores the disruption budget, which preemption needs.
+        let has_started = task.state() == TaskState::Running
+            && old.is_some_and(|old| old.state() != TaskState::Running);
+        self.retry_waiting |= has_started && !task.volumes.is_empty();
     }
 
     /// Returns the IDs of the services to reconcile. A full scope includes deleted services that

@@ -4,8 +4,11 @@
 //! Volume operations and maintenance drains count every unavailable slot, because a service such as
 //! etcd loses its quorum if a member stops while another is down. Updates and drains count only the
 //! slots that will return, because they may be the remedy for the others; see [`super::serving`].
+//! Preemption counts every unavailable slot of a stateful service.
 
-use swarm_api::{Service, Task, UpdateConfig};
+use swarm_api::{Service, Task, TaskState, UpdateConfig};
+use swarm_scheduler::DisruptionBudget;
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::serving::{SlotAvailability, slot_availability};
 use super::tasks_by_slot;
@@ -65,4 +68,31 @@ pub(crate) fn request(
     } else {
         Permission::Granted
     }
+}
+
+/// Returns the limit on the preemption of the service's tasks, or `None` if they are
+/// interchangeable. A preempted task may stay pending indefinitely, so a budget for those would
+/// keep a low-priority service from yielding more than one replica.
+pub(crate) fn preemption_budget(pass: &Pass<'_>, service: &Service) -> Option<DisruptionBudget> {
+    if service.is_job() || !claim::first_slot_claims(service).iter().any(Claim::is_stateful) {
+        return None;
+    }
+
+    let remaining = limit(service.spec.as_ref().and_then(|spec| spec.update.as_ref()));
+    let mut budget = DisruptionBudget { remaining, ..DisruptionBudget::default() };
+    for (slot, tasks) in tasks_by_slot(pass, service.id()) {
+        // The slot of a task that was just preempted has no replacement yet.
+        let is_removed = tasks.iter().all(|task| task.desired_state() == TaskState::Remove);
+        if slot.canary || is_removed {
+            continue;
+        }
+
+        if slot_availability(pass, service, &tasks) == SlotAvailability::Serving {
+            let running = tasks.iter().filter(|task| task.state() == TaskState::Running);
+            budget.serving.extend(running.map(|task| task.id().to_owned()));
+        } else {
+            budget.remaining = budget.remaining.saturating_sub(1);
+        }
+    }
+    Some(budget)
 }

@@ -5,13 +5,13 @@ use swarm_api::{GenericResource, ResourceRequirements, Resources};
 
 use super::*;
 
-fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
+pub(super) fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
     task_template(spec).resources =
         Some(ResourceRequirements { reservations, ..Default::default() });
 }
 
-fn set_memory(world: &World, node: &str, memory_bytes: i64) {
+pub(super) fn set_memory(world: &World, node: &str, memory_bytes: i64) {
     world.edit::<Node>(node, |n| {
         n.description.as_mut().unwrap().resources =
             Some(Resources { memory_bytes, ..Default::default() });

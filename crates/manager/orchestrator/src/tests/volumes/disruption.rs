@@ -3,6 +3,7 @@
 use swarm_api::volume::MAINTENANCE_LABEL;
 
 use super::*;
+use crate::tests::placement::{reserve_memory, set_memory};
 
 const VOLUMES: [&str; 3] = ["data-1", "data-2", "data-3"];
 
@@ -99,4 +100,27 @@ fn backup_settings_do_not_restart_tasks() {
     });
     world.advance_secs(60);
     assert_eq!(world.tasks("db").len(), 1);
+}
+
+#[test]
+fn preemption_stops_no_more_members_than_the_budget_allows() {
+    for (parallelism, preempted) in [(1, 1), (2, 2), (0, 3)] {
+        let mut world = World::new(&["a", "b", "c"]);
+        ["a", "b", "c"].iter().for_each(|node| set_memory(&world, node, 100));
+        world.edit::<Cluster>("cluster", |c| c.spec.as_mut().unwrap().preemption = true);
+        world.create_service("db", 3, |spec| {
+            add_mount(spec, "src=data-{{.Task.Slot}}");
+            reserve_memory(spec, 100);
+            set_update_config(spec, UpdateConfig { parallelism, ..Default::default() });
+        });
+        world.converge();
+
+        world.create_service("high", 3, |spec| {
+            reserve_memory(spec, 100);
+            spec.priority = 5;
+        });
+        world.advance_secs(60);
+        let running = (world.running_count("db"), world.running_count("high"));
+        assert_eq!(running, (3 - preempted, preempted), "parallelism {parallelism}");
+    }
 }
