@@ -17,6 +17,7 @@ use crate::redact;
 use crate::task::find::{hostname, is_live, service_or_task, task_hostname};
 
 mod apply;
+mod lost_image;
 mod no_tasks;
 mod rpc;
 mod volume_note;
@@ -301,7 +302,7 @@ fn diff_slot(
         slot.reason = "bound to this node; resumes when the node recovers".to_owned();
     } else if is_same_task {
         return None;
-    } else if let Some(reason) = lost_image_reason(after, new) {
+    } else if let Some(reason) = lost_image::reason(before, after, new) {
         slot.reason = reason;
         return Some(slot);
     } else {
@@ -313,21 +314,6 @@ fn diff_slot(
 
     slot.volume_note = volume_note::describe(before, after, old, new);
     Some(slot)
-}
-
-/// Returns why the task would be rejected if no registry has one of its images, and all nodes with
-/// a copy are down.
-fn lost_image_reason(view: &View, task: &Task) -> Option<String> {
-    for image in task.container()?.images() {
-        let holders: Vec<&Node> = view.all::<Node>().filter(|n| n.has_image_copy(image)).collect();
-        if let Some(holder) = holders.first()
-            && holders.iter().all(|node| node.is_down())
-        {
-            let name = image.split_once('@').map_or(image, |(name, _)| name);
-            return Some(format!("image {name} exists only on node {}", holder.hostname()));
-        }
-    }
-    None
 }
 
 /// Returns the live task of each slot, keyed by slot name; see [`is_live`]. If a slot has two

@@ -353,3 +353,34 @@ async fn unsatisfiable_placement_only_warns() {
         service::remove(&context, RemoveServiceRequest { service }).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn node_failure_reports_the_images_that_are_lost_with_the_registry() {
+    use crate::testing::volumes::{edit, with_mounts};
+
+    let context = context_with_nodes(&[("n1", 0)]).await;
+    let cluster_id = context.store.view().cluster().unwrap().id.clone();
+    let mut web = spec("web");
+    web.task.as_mut().unwrap().container.as_mut().unwrap().image = "localhost:5000/web:1".into();
+    for spec in [web.clone(), with_mounts("registry", 1, &["src=registry"])] {
+        create_service(&context, spec).await.unwrap();
+    }
+    converge(&context).await;
+
+    let registry = ClusterRegistry { hosts: vec!["localhost:5000".into()], ..Default::default() };
+    edit::<Cluster>(&context, &cluster_id, |c| c.registry = Some(registry.clone())).await;
+    crate::testing::volumes::add_nodes(&context).await;
+    let web_slot = async || {
+        let change = simulate_change_request::Change::NodeDown("n1-host".into());
+        simulate(&context, change).await.slots.into_iter().find(|s| s.name == "web.1").unwrap()
+    };
+    let slot = web_slot().await;
+    assert!(slot.node_after.is_empty() && slot.reason.contains("cluster registry"), "{slot:?}");
+
+    // Once every node has pulled the image, the registry is not needed.
+    web.annotations = annotations("agent");
+    web.mode = Some(service_spec::Mode::Global(GlobalMode {}));
+    create_service(&context, web).await.unwrap();
+    converge(&context).await;
+    assert!(!web_slot().await.node_after.is_empty());
+}

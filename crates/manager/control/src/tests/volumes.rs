@@ -231,3 +231,18 @@ async fn failed_move_is_reported_only_while_a_move_is_needed() {
         assert_eq!(problems.len(), count, "{problems:?}");
     }
 }
+
+#[tokio::test]
+async fn doctor_names_unprotected_data() {
+    let context = cluster().await;
+    create_service(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();
+    let mounts = ["src=uploads", "type=bind,src=/srv/web", "type=bind,src=/srv/static,ro"];
+    create_service(&context, with_mounts("web", 2, &mounts)).await.unwrap();
+    super::placement::converge(&context).await;
+
+    let view = context.store.view();
+    let problems = volume::unprotected::UnprotectedData.problems(&view, UnixTime::EPOCH);
+    let [problem] = &problems[..] else { panic!("{problems:?}") };
+    assert_eq!(problem.subject(), "service web");
+    assert!(problem.cause.ends_with(": bind mount /srv/web, volume uploads"), "{problem:?}");
+}

@@ -1,5 +1,5 @@
 //! Data that a task leaves behind when it is replaced or moved, because it is not in a managed
-//! volume. Deployments, simulations and drains all name it with these rules.
+//! volume. Deployments, simulations, drains and `doctor` all name it with these rules.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,7 +8,9 @@ use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::sanitize::escape_single_line;
-use swarm_api::{Mount, Node, Service, Task, TaskSpec, mount};
+use swarm_api::time::UnixTime;
+use swarm_api::{Mount, Node, Service, Task, TaskSpec, TaskState, mount};
+use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_rpc::{ListUnprotectedDataRequest, ListUnprotectedDataResponse};
 use swarm_spec::volume::claim;
@@ -46,20 +48,7 @@ fn drain_warnings(view: &View, node: &Node) -> Vec<String> {
     let mut warnings = Vec::new();
     for task in view.tasks_by_node(node.id()).filter(|task| task.should_run()) {
         let Some(service) = view.get::<Service>(task.service_id()) else { continue };
-        let Some(spec) = task.spec.as_deref() else { continue };
-        if service.is_global() || task.is_terminal() {
-            continue;
-        }
-
-        let mut data = host_paths(spec);
-        data.extend(image_volumes(task, spec));
-        for claim in claim::claims(service, spec, task.slot) {
-            let is_bound = task.volumes.iter().any(|binding| binding.name == claim.name);
-            if !is_bound && !claim.mount.read_only {
-                data.push(format!("volume {}", claim.name));
-            }
-        }
-
+        let data = left_behind(service, task);
         if !data.is_empty() {
             warnings.push(format!(
                 "service {} leaves data behind on node {}: {}",
@@ -70,6 +59,55 @@ fn drain_warnings(view: &View, node: &Node) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Describes the data that stays on the task's node if the task moves.
+fn left_behind(service: &Service, task: &Task) -> Vec<String> {
+    let Some(spec) = task.spec.as_deref() else { return Vec::new() };
+    if service.is_global() || task.is_terminal() {
+        return Vec::new();
+    }
+
+    let mut data = host_paths(spec);
+    data.extend(image_volumes(task, spec));
+    for claim in claim::claims(service, spec, task.slot) {
+        let is_bound = task.volumes.iter().any(|binding| binding.name == claim.name);
+        if !is_bound && !claim.mount.read_only {
+            data.push(format!("volume {}", claim.name));
+        }
+    }
+    data
+}
+
+const DATA_UNPROTECTED: Kind = Kind::new(
+    "data-unprotected",
+    Severity::Note,
+    "A service writes to data that is not in a managed volume.",
+);
+
+/// Reports the services whose data is neither moved with their tasks nor backed up.
+pub struct UnprotectedData;
+
+impl Check<View> for UnprotectedData {
+    fn kinds(&self) -> &'static [Kind] {
+        &[DATA_UNPROTECTED]
+    }
+
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+        for service in view.all::<Service>().filter(|service| !service.is_job()) {
+            // The tasks of a service have the same mounts, except during an update.
+            let mut tasks = view.tasks_by_service(service.id());
+            let running = tasks.find(|t| t.should_run() && t.state() == TaskState::Running);
+            let data = running.map(|task| left_behind(service, task)).unwrap_or_default();
+            if data.is_empty() {
+                continue;
+            }
+
+            let cause = format!("not moved with its tasks, and not backed up: {}", data.join(", "));
+            let remedy = "if the data matters, keep it in a named volume with x-backup";
+            report.add(&DATA_UNPROTECTED, Object::of(service), cause, remedy);
+        }
+    }
 }
 
 /// Warns about the image volumes of the service's live tasks that its spec does not cover.
