@@ -4,6 +4,7 @@ mod backups;
 mod database;
 mod moves;
 mod placement;
+mod recipes;
 
 use std::path::PathBuf;
 

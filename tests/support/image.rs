@@ -19,6 +19,12 @@ pub fn postgres() -> PathBuf {
     build_archive("postgres", "tests/images/postgres.sh")
 }
 
+/// Returns the path of the image archive with four databases, building it if necessary.
+pub fn databases() -> PathBuf {
+    crate::find_tool("databases/usr/sbin/mariadbd");
+    build_archive("databases", "tests/images/databases.sh")
+}
+
 fn build_archive(name: &str, script: &str) -> PathBuf {
     let dir = workspace().join("target").join("images");
     std::fs::create_dir_all(&dir).expect("failed to create target/images");

@@ -31,6 +31,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "sim", uses_seed: true, run: run_sim },
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
     Suite { name: "differential", uses_seed: false, run: run_differential },
+    Suite { name: "recipes", uses_seed: false, run: run_recipes },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -91,11 +92,20 @@ fn run_docker_py(release: &Release, _: u64) -> Result<()> {
 }
 
 fn run_differential(release: &Release, _: u64) -> Result<()> {
+    run_tests(release, "differential::", &["docker", "docker-engine"])
+}
+
+fn run_recipes(release: &Release, _: u64) -> Result<()> {
+    run_tests(release, "volumes::recipes::", &["databases", "postgresql"])
+}
+
+/// Runs the end-to-end tests whose names start with `prefix`.
+fn run_tests(release: &Release, prefix: &str, tools: &[&str]) -> Result<()> {
     setup::run(setup::Purpose::Test)?;
-    setup::tools::install(&["docker", "docker-engine"])?;
+    setup::tools::install(tools)?;
     let binary = TestBinary::build_integration_test(Compiler::Rustc, "e2e")?;
 
-    let mut command = binary.command(&binary.select(&["differential::"])?);
+    let mut command = binary.command(&binary.select(&[prefix])?);
     process::run(command.env("SWARM_BIN_DIR", &release.package()?.bin_dir))
 }
 

@@ -21,8 +21,9 @@ use super::{Package, install_missing};
 use crate::workspace;
 
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
-/// Docker Engine 28 is only in Debian testing, which will drop it. The others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 3] = ["docker-engine", "keepalived", "proxy-peers"];
+/// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
+/// test, and the others serve comparisons.
+pub const QUALIFICATION_ONLY: [&str; 4] = ["databases", "docker-engine", "keepalived", "proxy-peers"];
 
 const TOOLS: &[Tool] = &[
     system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),
@@ -84,6 +85,7 @@ const TOOLS: &[Tool] = &[
     ),
     tree("cosign2", &[Debian("trixie", &["cosign"])]),
     files("cosign3", &[Conda(&["cosign=3.0.4=0"])], &[("bin/cosign", "cosign3/usr/bin/cosign")]),
+    tree("databases", &[Debian("bookworm", DATABASE_PACKAGES)]),
     files("docker", &[Conda(&["docker-cli=28.3.1=0"])], &[("bin/docker", "docker")]),
     files("docker-new", &[Conda(&["docker-cli=29.5.2=0"])], &[("bin/docker", "docker-new")]),
     // setuptools builds the dependencies that have no wheel, and provides `distutils`.
@@ -170,6 +172,27 @@ const KEEPALIVED_PACKAGES: &[&str] = &[
     "libsensors5",
     "libsnmp40",
     "libwrap0",
+];
+
+/// MariaDB, Redis and SQLite, with the libraries that a minimal system lacks.
+const DATABASE_PACKAGES: &[&str] = &[
+    "mariadb-backup",
+    "mariadb-client-core",
+    "mariadb-server",
+    "mariadb-server-core",
+    "redis-server",
+    "redis-tools",
+    "sqlite3",
+    "libaio1",
+    "libatomic1",
+    "libedit2",
+    "libjemalloc2",
+    "liblzf1",
+    "libncurses6",
+    "libnuma1",
+    "libreadline8",
+    "libsqlite3-0",
+    "liburing2",
 ];
 
 /// The name server Knot, with the libraries that a minimal system lacks.
