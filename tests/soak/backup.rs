@@ -11,7 +11,7 @@ use crate::timeline::{Cause, Kind};
 pub fn deploy(run: &Run) {
     let dir = run.cluster.lab().dir().join("backups");
     std::fs::create_dir(&dir).expect("failed to create the backup directory");
-    run.ctl("m1", &format!("backup-target create nas {}", dir.display())).unwrap();
+    run.ctl("m1", &format!("backup-target create --local nas {}", dir.display())).unwrap();
 }
 
 /// Backs up the volume, which stops the database. Returns the rows that the backup must contain.

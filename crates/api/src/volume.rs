@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::generated::{
     Backup, BackupConsistency, CopyRef, InventoryStatus, Node, NodeAvailability, RetainedCopy,
-    Volume, VolumeAssignment,
-    VolumeBinding, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
+    Volume, VolumeAssignment, VolumeBinding, VolumeOperation, VolumeOperationKind, VolumePhase,
+    VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
@@ -45,7 +45,11 @@ impl Node {
         let mut copies = self.sealed_copies.clone();
         for local in &self.volumes {
             let volume_id = local.volume_id.clone();
-            copies.push(CopyRef { node_id: self.id.clone(), volume_id, generation: local.generation });
+            copies.push(CopyRef {
+                node_id: self.id.clone(),
+                volume_id,
+                generation: local.generation,
+            });
         }
         copies.retain(|copy| Id::non_empty(&copy.volume_id).is_some_and(&is_recovered));
 

@@ -24,7 +24,11 @@ pub struct DisruptionBudget {
 
 impl DisruptionBudget {
     /// Returns whether `task_id` may stop in addition to `victims`.
-    fn allows<'a>(&self, task_id: &Id<Task>, victims: impl Iterator<Item = &'a IdBuf<Task>>) -> bool {
+    fn allows<'a>(
+        &self,
+        task_id: &Id<Task>,
+        victims: impl Iterator<Item = &'a IdBuf<Task>>,
+    ) -> bool {
         !self.serving.contains(task_id)
             || victims.filter(|id| self.serving.contains(*id)).count() < self.remaining
     }
@@ -60,7 +64,9 @@ pub(crate) fn preempt(
         if Filter::NODE_FILTERS.into_iter().any(|filter| search.requirements.fails(filter, info)) {
             continue;
         }
-        let Some(victims) = select_victims(Arc::make_mut(info), search, priorities, disruption_budgets) else {
+        let Some(victims) =
+            select_victims(Arc::make_mut(info), search, priorities, disruption_budgets)
+        else {
             continue;
         };
         if best.as_ref().is_none_or(|(_, cheapest)| victims.cost() < cheapest.cost()) {

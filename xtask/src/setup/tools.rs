@@ -23,7 +23,8 @@ use crate::workspace;
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
 /// test, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 4] = ["databases", "docker-engine", "keepalived", "proxy-peers"];
+pub const QUALIFICATION_ONLY: [&str; 4] =
+    ["databases", "docker-engine", "keepalived", "proxy-peers"];
 
 const TOOLS: &[Tool] = &[
     system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),

@@ -109,7 +109,11 @@ impl Reports {
         let mut sealed_copies = Vec::new();
         for (id, _) in on_disk.staged.iter().filter(|(_, is_sealed)| **is_sealed) {
             let volume_id = id.volume_id.clone();
-            sealed_copies.push(CopyRef { volume_id, generation: id.generation, ..CopyRef::default() });
+            sealed_copies.push(CopyRef {
+                volume_id,
+                generation: id.generation,
+                ..CopyRef::default()
+            });
         }
 
         self.0.send_modify(|state| {

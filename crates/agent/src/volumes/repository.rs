@@ -12,7 +12,8 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
         KnownBackups::InRepository => Expected::Repository,
     };
 
-    let BackupRepository { url, path, region, ca_pem, credentials, is_local, .. } = repository.clone();
+    let BackupRepository { url, path, region, ca_pem, credentials, is_local, .. } =
+        repository.clone();
     let credentials = credentials.unwrap_or_default();
     let storage = match Location::parse(&backup::repository_url(&url, &path))? {
         Location::Directory(_) => Storage::Directory { target: url.into(), path: path.into() },

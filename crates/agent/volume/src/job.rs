@@ -71,7 +71,10 @@ impl Job {
 
     pub(crate) fn repository_mut(&mut self) -> Option<&mut Repository> {
         match self {
-            Self::Send { .. } | Self::Receive { .. } | Self::Reflink { .. } | Self::CheckDump { .. } => None,
+            Self::Send { .. }
+            | Self::Receive { .. }
+            | Self::Reflink { .. }
+            | Self::CheckDump { .. } => None,
             Self::Prepare { repository }
             | Self::Backup { repository, .. }
             | Self::Forget { repository, .. }

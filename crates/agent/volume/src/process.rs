@@ -154,7 +154,10 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
 fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
 
-    if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::CheckDump { source, .. } | Job::Backup { source, .. } = job
+    if let Job::Send { source, .. }
+    | Job::Reflink { source, .. }
+    | Job::CheckDump { source, .. }
+    | Job::Backup { source, .. } = job
     {
         directories.push(relocate_path(source, SOURCE_DIR, false));
     }

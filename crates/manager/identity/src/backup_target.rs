@@ -26,7 +26,15 @@ pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupReposit
 
     let password = swarm_ca::repository_password(&stored.password, path);
     let credentials = Some(BackupCredentials { password, ..stored.clone() });
-    Ok(BackupRepository { url, path: path.to_owned(), region, ca_pem, credentials, known_backups, is_local })
+    Ok(BackupRepository {
+        url,
+        path: path.to_owned(),
+        region,
+        ca_pem,
+        credentials,
+        known_backups,
+        is_local,
+    })
 }
 
 /// Returns where the cluster has stored backups in the target, relative to the repository `path`.

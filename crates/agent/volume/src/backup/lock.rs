@@ -206,8 +206,12 @@ mod tests {
     fn exclusive_lock_conflicts_with_any_other() {
         let dir = tempfile::tempdir().unwrap();
         let storage = Storage::Directory { target: dir.path().into(), path: "".into() };
-        let location =
-            Repository { storage, password: "password".into(), expected: Expected::Nothing, is_local: true };
+        let location = Repository {
+            storage,
+            password: "password".into(),
+            expected: Expected::Nothing,
+            is_local: true,
+        };
         repository::prepare(&location).unwrap();
         let (files, _) = repository::open(&location).unwrap();
         let nest = |outer, inner| with_lock(&files, outer, || with_lock(&files, inner, || Ok(())));

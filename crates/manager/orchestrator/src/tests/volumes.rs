@@ -1,8 +1,8 @@
 //! Managed volumes: helpers shared by the placement, operation and property tests.
 
 use swarm_api::{
-    CopyRef, InventoryStatus, LocalVolume, Volume, VolumeCondition, VolumeOperation, VolumeOperationKind as Kind,
-    VolumePhase, VolumeStage,
+    CopyRef, InventoryStatus, LocalVolume, Volume, VolumeCondition, VolumeOperation,
+    VolumeOperationKind as Kind, VolumePhase, VolumeStage,
 };
 use swarm_spec::mount;
 

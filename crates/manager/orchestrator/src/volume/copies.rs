@@ -5,7 +5,8 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    CopyRef, InventoryStatus, Node, RetainedCopy, Service, Volume, VolumeCondition, VolumeOperationKind,
+    CopyRef, InventoryStatus, Node, RetainedCopy, Service, Volume, VolumeCondition,
+    VolumeOperationKind,
 };
 
 use super::binding::sharing_services;
