@@ -91,17 +91,41 @@ fn forwards_to_task_and_fails_over() {
 #[ignore = "needs root"]
 fn forwards_concurrent_connections_with_half_close() {
     let cluster = Cluster::behind_nat(1, 1);
+    let forward = forward_to_echo_server(&cluster);
+
+    assert_echoes_concurrently(&forward, CONNECTIONS);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn slow_link_does_not_truncate_streams() {
+    let cluster = Cluster::behind_nat(1, 1);
+    let forward = forward_to_echo_server(&cluster);
+
+    // The responses take ten seconds to leave the worker, and so does a ping that follows them.
+    cluster
+        .run_on_host("w1", "tc qdisc add dev eth0 root tbf rate 1mbit burst 32k latency 500ms")
+        .ok();
+    assert_echoes_concurrently(&forward, 6);
+}
+
+/// Starts an echo server on w1, and waits until it can be reached through m1.
+fn forward_to_echo_server(cluster: &Cluster) -> PortForward {
     let flags = ["--name", "echo", "--constraint", "node.hostname==w1", "busybox"];
     // Each connection gets its own `cat`, which exits at the end of its input.
     cluster.create_service("m1", &[&flags[..], &["nc", "-ll", "-p", "7", "-e", "cat"]].concat());
     cluster.wait_running("m1", "echo", 1);
-    let forward = PortForward::start(&cluster, "echo", 7);
+    let forward = PortForward::start(cluster, "echo", 7);
     drop(eventually("the echo server is listening", || {
         connect_to_echo(forward.local_port).map_err(|error| error.to_string())
     }));
+    forward
+}
+
+fn assert_echoes_concurrently(forward: &PortForward, connections: usize) {
     // BusyBox `nc` has a listen backlog of 1, so simultaneous connection attempts overflow it and
     // can time out.
-    let streams: Vec<TcpStream> = (0..CONNECTIONS)
+    let streams: Vec<TcpStream> = (0..connections)
         .map(|_| connect_to_echo(forward.local_port).expect("failed to connect"))
         .collect();
     std::thread::scope(|scope| {

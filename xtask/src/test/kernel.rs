@@ -50,6 +50,14 @@ const FEATURES: &[Feature] = &[
         },
     },
     Feature {
+        name: "token bucket filter",
+        filter: "binary(e2e) & test(=port_forward::slow_link_does_not_truncate_streams)",
+        probe: || {
+            let add_filter = "--net tc qdisc add dev lo root tbf rate 1mbit burst 32k latency 1s";
+            process::succeeds(Command::new("unshare").args(add_filter.split(' ')))
+        },
+    },
+    Feature {
         name: "FUSE",
         filter: "binary(e2e) & test(/^(volume|managed)_plugins::.*rclone/)",
         probe: || exists("/dev/fuse"),
