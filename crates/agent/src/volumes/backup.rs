@@ -204,7 +204,7 @@ async fn clone_paused(
     let clone = engine.volumes().scratch_dir().await.map_err(failure)?;
     let job = Job::Reflink { source: source.to_owned(), destination: clone.path() };
 
-    let pause = engine.pause_volume_users(operation.name()).await.map_err(failure)?;
+    let pause = engine.pause_volume_users(operation.name(), PAUSE_TIMEOUT).await.map_err(failure)?;
     let cloned = timeout(PAUSE_TIMEOUT, operation.run_without_progress(&job)).await;
     cloned.map_err(|_| failure(format!("timed out after {PAUSE_TIMEOUT:?}")))??;
 

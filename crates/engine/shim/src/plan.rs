@@ -337,6 +337,8 @@ pub enum SetupReport {
 
 /// File names shared by the engine and the shim, relative to the run or persistent directory.
 pub mod file {
+    /// Exists in the run directory while the container is frozen for the copy of a volume.
+    pub const PAUSE_MARKER: &str = "paused-for-volume";
     /// Shim socket, in the run directory.
     pub const SOCKET: &str = "shim.sock";
     /// Start time of the container, in the run directory. Exists only after the container has

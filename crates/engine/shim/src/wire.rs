@@ -23,6 +23,9 @@ pub enum Request {
     /// Kills the container unless the lease is renewed within `within` milliseconds. The response
     /// is `Ok`.
     Lease { within: u64 },
+    /// Thaws the container in `after` milliseconds, if [`crate::plan::file::PAUSE_MARKER`] exists
+    /// then. Replaces an earlier request. The response is `Ok`.
+    Thaw { after: u64 },
     /// Queries the container state. The response is `State`.
     State,
     /// Waits for the container to exit. The response is `Exit`.

@@ -6,24 +6,25 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::client::send_request;
 use super::events::{ContainerAction, emit};
 use super::{ContainerEntry, Engine};
 use crate::cgroup::freezer;
+use crate::plan::file::PAUSE_MARKER;
 use crate::spec::{ContainerSpec, MountKind};
 use crate::volume::{self, CopyId};
+use crate::wire::Request;
 use crate::{ContainerState, EngineError, Phase};
 
 /// Time to wait for another operation on a container, such as a start or a `cp`, before its volumes
 /// count as in use.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
-/// File in the runtime directory of a container that must be unpaused if the daemon restarts.
-const PAUSE_MARKER: &str = "paused-for-volume";
 
 /// The containers that use a volume. None of them can be started, paused or removed while this
 /// value exists.
@@ -38,8 +39,8 @@ impl LockedUsers {
     }
 }
 
-/// Keeps the running containers of a volume paused. They are unpaused on drop, or when the engine
-/// is next opened.
+/// Keeps the running containers of a volume paused. They are unpaused on drop, when the engine is
+/// next opened, or by their shims at the time limit, whichever is first.
 pub struct VolumePause {
     engine: Engine,
     volume: String,
@@ -48,13 +49,16 @@ pub struct VolumePause {
     running: Vec<Arc<ContainerEntry>>,
     /// The subset of `running` that must be unpaused.
     paused: Vec<Arc<ContainerEntry>>,
+    /// Time from which the shims may have unpaused the containers.
+    deadline: Instant,
 }
 
 impl VolumePause {
     /// Returns whether no container has been able to write to the volume. Stopping a container
     /// unpauses it.
     pub fn is_intact(&self) -> bool {
-        self.running.iter().all(|entry| entry.live().is_paused)
+        Instant::now() < self.deadline
+            && self.running.iter().all(|entry| entry.live().is_paused)
             && self.engine.volumes().containers_using(&self.volume) == self.users.ids()
     }
 
@@ -128,8 +132,8 @@ impl Engine {
             .await
     }
 
-    /// Pauses all running containers that use the volume.
-    pub async fn pause_volume_users(&self, name: &str) -> Result<VolumePause, EngineError> {
+    /// Pauses all running containers that use the volume, for at most `limit`.
+    pub async fn pause_volume_users(&self, name: &str, limit: Duration) -> Result<VolumePause, EngineError> {
         let users = self.lock_users(name, |_| false).await?;
         let running = users.entries.iter().filter(|entry| is_running(entry)).cloned().collect();
         let mut pause = VolumePause {
@@ -138,7 +142,17 @@ impl Engine {
             users,
             running,
             paused: Vec::new(),
+            deadline: Instant::now() + limit,
         };
+
+        // A shim from before an upgrade rejects the request. Its container then depends on the
+        // restart of a daemon that has died.
+        let request = Request::Thaw { after: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX) };
+        for entry in &pause.running {
+            if send_request(&self.run_dir(&entry.id), &request).await.is_err() {
+                tracing::warn!(container = entry.name(), "failed to limit the container's pause");
+            }
+        }
 
         let paused = spawn_blocking(move || pause.pause_all().map(|()| pause)).await?;
         paused.map_err(EngineError::io(format!("pause the containers of volume {name}")))

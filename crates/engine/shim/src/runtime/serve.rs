@@ -99,6 +99,8 @@ struct Server {
     /// container never runs on two nodes at once, even while the local daemon is down.
     lease_deadline: Option<Instant>,
     lease_expired: bool,
+    /// Time at which a pause for the copy of a volume ends, even if the daemon has died.
+    thaw_deadline: Option<Instant>,
     /// Time at which the code pages of the last operation are released.
     release_deadline: Option<Instant>,
     /// Data of the last read. It is not initialized, so that it occupies only the pages that a read
@@ -142,6 +144,7 @@ pub fn run(
         exit_status: None,
         lease_deadline: None,
         lease_expired: false,
+        thaw_deadline: None,
         release_deadline: None,
         buffer: Vec::with_capacity(CHUNK_SIZE),
     };
@@ -193,6 +196,7 @@ impl Server {
         }
 
         self.kill_if_lease_expired();
+        self.thaw_if_overdue();
         self.reap();
         self.kill_expired_hooks();
         self.cleanup();
@@ -213,6 +217,19 @@ impl Server {
             self.lease_deadline = None;
             self.lease_expired = true;
             let _ = kill(self.container.init_pid, Signal::SIGKILL);
+        }
+    }
+
+    fn thaw_if_overdue(&mut self) {
+        if self.thaw_deadline.is_none_or(|deadline| deadline > Instant::now()) {
+            return;
+        }
+
+        // Without the marker, the pause has ended, and a user may have started another one. After a
+        // failure, the next start of the daemon finds the marker and tries again.
+        self.thaw_deadline = None;
+        if Path::new(file::PAUSE_MARKER).exists() {
+            let _ = crate::cgroup::freezer::set_frozen(&self.container.cgroup, false);
         }
     }
 
@@ -296,7 +313,8 @@ impl Server {
     /// Returns the time until the earliest deadline.
     fn poll_timeout(&self) -> PollTimeout {
         let hook_deadlines = self.hooks.iter().filter_map(HookRun::deadline);
-        let deadlines = hook_deadlines.chain(self.lease_deadline).chain(self.release_deadline);
+        let timers = [self.lease_deadline, self.thaw_deadline, self.release_deadline];
+        let deadlines = hook_deadlines.chain(timers.into_iter().flatten());
         let Some(earliest) = deadlines.min() else { return PollTimeout::NONE };
 
         // Round up, because a sub-millisecond timeout would cause a busy loop.
@@ -377,6 +395,10 @@ impl Server {
             }
             Request::Lease { within } => {
                 self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
+                self.clients[index].send_result(Ok(()));
+            }
+            Request::Thaw { after } => {
+                self.thaw_deadline = Some(Instant::now() + Duration::from_millis(after));
                 self.clients[index].send_result(Ok(()));
             }
             Request::State => {
