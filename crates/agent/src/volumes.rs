@@ -4,6 +4,7 @@
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
 //!   move; `backup`; `restore`; `command`: the shell commands of both.
+//! - `standby`: the two sides of a standby pass, and failover.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
 //! - `binding`: the wait of a task for its copies; `predecessor`: its wait for stopping tasks that
@@ -25,6 +26,7 @@ pub mod repository;
 mod restore;
 mod service;
 mod source;
+mod standby;
 
 use std::sync::Arc;
 

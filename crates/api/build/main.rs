@@ -53,6 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".swarm.v1.Object.object")
         .btree_map(["."])
         .boxed(".swarm.v1.Assignment.item.volume")
+        .boxed(".swarm.v1.Volume.standby")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -96,6 +96,40 @@ impl Volume {
         self.operation.iter().chain(&self.history).find(|operation| operation.id == id)
     }
 
+    /// Returns the operation and the standby pass in progress. A pass does not count once the
+    /// current copy is being replaced.
+    pub fn active_operations(&self) -> impl Iterator<Item = &VolumeOperation> {
+        let is_replaced = self.operation.as_ref().is_some_and(|op| op.kind().creates_generation());
+        let pass = self.standby.as_ref().and_then(|standby| standby.pass.as_ref());
+        self.operation.iter().chain(pass.filter(|_| !is_replaced))
+    }
+
+    /// Returns the stored operation and standby pass.
+    pub fn operations_mut(&mut self) -> impl Iterator<Item = &mut VolumeOperation> {
+        let pass = self.standby.as_mut().and_then(|standby| standby.pass.as_mut());
+        self.operation.iter_mut().chain(pass)
+    }
+
+    /// Returns whether the node's copy of this generation is the standby copy or its spare.
+    pub fn is_standby_copy(&self, node_id: &str, generation: u64) -> bool {
+        self.standby.as_ref().is_some_and(|standby| {
+            standby.node_id == node_id
+                && [standby.generation, standby.spare_generation].contains(&generation)
+        })
+    }
+
+    /// Turns the standby copy, if any, into an outdated one.
+    pub fn retire_standby(&mut self, now: UnixTime) {
+        let Some(standby) = self.standby.take() else { return };
+        if standby.node_id.is_empty() {
+            return;
+        }
+
+        let copy = RetainedCopy::new(standby.node_id.clone(), standby.generation, now);
+        let expired = standby.captured_at.is_none();
+        self.retained.push(RetainedCopy { expired, size_bytes: self.size_bytes, ..copy });
+    }
+
     /// Moves the operation in progress, if any, to the history.
     pub fn end_operation(&mut self, phase: VolumePhase, error: &str, now: UnixTime) {
         let Some(mut operation) = self.operation.take() else { return };
@@ -117,9 +151,10 @@ impl Volume {
         }
     }
 
-    /// Retires the current copy and all that conflict with it, because a user has chosen other
-    /// data.
+    /// Retires the current copy, its standby copy and all that conflict with it, because a user has
+    /// chosen other data.
     pub fn retire_all_copies(&mut self, now: UnixTime) {
+        self.retire_standby(now);
         self.retire_current_copy(now);
         self.recovered_generation = 0;
         self.awaits_inventories = false;
@@ -132,7 +167,8 @@ impl Volume {
     pub fn involved_nodes(&self) -> impl Iterator<Item = &Id<Node>> {
         let operation = self.operation.iter().map(|operation| &operation.node_id);
         let retained = self.retained.iter().map(|copy| &copy.node_id);
-        let all = [&self.node_id].into_iter().chain(operation).chain(retained);
+        let standby = self.standby.iter().map(|standby| &standby.node_id);
+        let all = [&self.node_id].into_iter().chain(operation).chain(retained).chain(standby);
         all.filter_map(|id| Id::non_empty(id))
     }
 }
@@ -141,7 +177,7 @@ impl RetainedCopy {
     /// Returns a copy of unknown size that is retained from `now` on.
     pub fn new(node_id: String, generation: u64, now: UnixTime) -> Self {
         let expires_at = Some((now + RETENTION_PERIOD).into());
-        Self { node_id, generation, expires_at, expired: false, size_bytes: 0 }
+        Self { node_id, generation, expires_at, expired: false, size_bytes: 0, is_kept: false }
     }
 }
 
@@ -160,12 +196,14 @@ impl VolumeOperationKind {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::Verify => "verification",
+            Self::Standby => "standby pass",
+            Self::Failover => "failover",
         }
     }
 
     /// Returns whether a successful operation replaces the current copy.
     pub fn creates_generation(self) -> bool {
-        matches!(self, Self::Move | Self::Restore)
+        matches!(self, Self::Move | Self::Restore | Self::Failover)
     }
 }
 

@@ -27,6 +27,8 @@ pub fn activity(operation: &VolumeOperation) -> &'static str {
         VolumeOperationKind::Backup => "backing up",
         VolumeOperationKind::Restore => "restoring",
         VolumeOperationKind::Verify => "verifying",
+        VolumeOperationKind::Standby => "updating standby",
+        VolumeOperationKind::Failover => "failing over",
     }
 }
 

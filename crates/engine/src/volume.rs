@@ -14,6 +14,7 @@ mod plugin_list;
 mod plugin_mount;
 mod record;
 mod scratch;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -35,6 +36,7 @@ pub(crate) use self::plugin::VolumeRequest;
 pub use self::plugin_list::{VolumeDetails, VolumeListing};
 pub(crate) use self::plugin_mount::PluginMounts;
 pub use self::scratch::ScratchDir;
+pub use self::standby::StandbyRecord;
 use crate::EngineError;
 use crate::disk_usage::{acquire_scan_permit, dir_size};
 use crate::plan::VOLUME_DATA_DIR;

@@ -113,6 +113,7 @@ async fn make_consistent(
     // If the daemon restarted during this backup, the tasks may already be stopping. The two
     // methods that need no stop are then skipped.
     if !operation.is_finalizing() {
+        let _pauses = operation.context.lock_pauses(operation.volume.id()).await;
         if operation.spec.before.is_empty() {
             match clone_paused(operation, source).await {
                 Ok(Some(clone)) => return Ok((BackupConsistency::Freeze, Some(clone))),
@@ -192,7 +193,7 @@ async fn dump(operation: &Operation, container: &ContainerState) -> Result<(), J
 
 /// Clones the volume while its containers are paused. Returns `None` if the filesystem has no
 /// reflinks.
-async fn clone_paused(
+pub async fn clone_paused(
     operation: &Operation,
     source: &Path,
 ) -> Result<Option<ScratchDir>, JobError> {
@@ -204,7 +205,8 @@ async fn clone_paused(
     let clone = engine.volumes().scratch_dir().await.map_err(failure)?;
     let job = Job::Reflink { source: source.to_owned(), destination: clone.path() };
 
-    let pause = engine.pause_volume_users(operation.name(), PAUSE_TIMEOUT).await.map_err(failure)?;
+    let pause =
+        engine.pause_volume_users(operation.name(), PAUSE_TIMEOUT).await.map_err(failure)?;
     let cloned = timeout(PAUSE_TIMEOUT, operation.run_without_progress(&job)).await;
     cloned.map_err(|_| failure(format!("timed out after {PAUSE_TIMEOUT:?}")))??;
 

@@ -144,6 +144,10 @@ fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
         Some(VolumeOperationKind::Move) => {
             Wait::Commit(format!("waiting for volume {name}: moving from {}", volume.hostname))
         }
+        Some(VolumeOperationKind::Failover) => Wait::Commit(format!(
+            "waiting for volume {name}: failing over from {}",
+            volume.hostname
+        )),
         Some(_) => Wait::Commit(format!("waiting for volume {name}: restoring a backup")),
         None => Wait::Blocked(format!("the task is bound to an outdated copy of volume {name}")),
     })

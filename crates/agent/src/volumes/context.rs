@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use swarm_api::id::IdBuf;
-use swarm_api::{BackupRepository, Node};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{BackupRepository, Node, Volume};
 use swarm_ca::Credentials;
 use swarm_engine::Engine;
 use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
@@ -17,6 +17,8 @@ use crate::tasks::container::Trials;
 
 /// Maximum number of incoming moves that copy their initial data concurrently.
 const MAX_TRANSFERS: usize = 4;
+/// Maximum number of concurrent incoming standby passes.
+const MAX_STANDBY_PASSES: usize = 4;
 /// Maximum number of concurrent backups, restores and verifications. Each can use all CPUs.
 const MAX_BACKUP_JOBS: usize = 2;
 
@@ -36,6 +38,10 @@ pub struct VolumesConfig {
 /// Lock of a repository. Holds the error of the last pruning that ran after its operation had
 /// ended.
 type RepositoryLock = Arc<tokio::sync::Mutex<Option<String>>>;
+
+/// Lock for pausing the containers of a volume. Holds the ID of the last standby pass that this node
+/// has served.
+type PauseLock = Arc<tokio::sync::Mutex<String>>;
 
 /// Exclusive access to a repository among the jobs of this node.
 pub struct RepositoryAccess {
@@ -61,6 +67,8 @@ pub struct Context {
     /// Set before the operations start.
     pub trials: OnceLock<Trials>,
     pub transfer_permits: Semaphore,
+    pub standby_permits: Semaphore,
+    pause_locks: Mutex<HashMap<IdBuf<Volume>, PauseLock>>,
     backup_permits: Arc<Semaphore>,
     /// Locks by repository URL.
     repositories: Mutex<HashMap<String, RepositoryLock>>,
@@ -81,6 +89,8 @@ impl Context {
             rescan: Notify::new(),
             trials: OnceLock::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
+            standby_permits: Semaphore::new(MAX_STANDBY_PASSES),
+            pause_locks: Mutex::default(),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),
         }
@@ -90,6 +100,18 @@ impl Context {
     /// not count.
     pub fn live_assignments(&self) -> Option<Arc<Assignments>> {
         self.assignments.borrow().clone().filter(|assignments| assignments.session_id.is_some())
+    }
+
+    /// Waits until neither a backup nor a standby pass pauses the volume's containers or needs them
+    /// to run.
+    pub async fn lock_pauses(&self, volume_id: &Id<Volume>) -> OwnedMutexGuard<String> {
+        let lock = {
+            let live = self.live_assignments().unwrap_or_default();
+            let mut locks = self.pause_locks.lock();
+            locks.retain(|id, lock| Arc::strong_count(lock) > 1 || live.volumes.contains_key(id));
+            locks.entry(volume_id.to_owned()).or_default().clone()
+        };
+        lock.lock_owned().await
     }
 
     /// Waits until no other job of this node uses the repository and the number of jobs is below

@@ -12,7 +12,6 @@ use swarm_throttle::Backoff;
 use swarm_volume::job::{ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -62,7 +61,11 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
     let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
     loop {
         let start = Instant::now();
-        let error = match receive(operation, &job, &mut permit).await {
+        let on_converged = || {
+            permit.take();
+            operation.report_stage(VolumeStage::AwaitingStop);
+        };
+        let error = match receive(operation, &job, Duration::MAX, on_converged).await {
             Err(error) if error.kind == ErrorKind::Interrupted => error,
             result => return result,
         };
@@ -76,11 +79,13 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
     }
 }
 
-/// Runs one attempt. The process has exited when this returns.
-async fn receive(
+/// Runs one attempt, which fails if it makes no progress for `stall_timeout`. The process has exited
+/// when this returns.
+pub async fn receive(
     operation: &Operation,
     job: &Job,
-    permit: &mut Option<SemaphorePermit<'_>>,
+    stall_timeout: Duration,
+    mut on_converged: impl FnMut(),
 ) -> Result<(), JobError> {
     let (mut worker, socket) = Worker::start_transfer(&operation.context.program, job).await?;
     // `connect` only borrows the writer, so that the socket stays open until the process is killed.
@@ -89,15 +94,17 @@ async fn receive(
 
     let events = async {
         loop {
-            match worker.next_event().await {
+            let Ok(event) = timeout(stall_timeout, worker.next_event()).await else {
+                let message = format!("the transfer made no progress for {stall_timeout:?}");
+                return Err(JobError::new(ErrorKind::Interrupted, message));
+            };
+            match event {
                 Event::Progress { done_bytes, total_bytes } => {
                     operation.clear_warning();
                     operation.report_bytes(done_bytes, total_bytes);
                 }
-                Event::Converged => {
-                    *permit = None;
-                    operation.report_stage(VolumeStage::AwaitingStop);
-                }
+                Event::Converged => on_converged(),
+                Event::Captured => {}
                 Event::Finished(_) => return Ok(()),
                 Event::Failed(error) => return Err(error),
             }

@@ -60,15 +60,16 @@ pub fn failure(message: impl ToString) -> JobError {
 }
 
 impl Operation {
-    /// Returns the operation in progress on the assigned volume, if any.
-    pub fn new(context: &Arc<Context>, assignment: &VolumeAssignment) -> Option<Self> {
-        let volume = assignment.volume.as_ref()?;
-        Some(Self {
-            spec: volume.operation.clone()?,
+    /// Returns the operations in progress on the assigned volume.
+    pub fn all(context: &Arc<Context>, assignment: &VolumeAssignment) -> Vec<Self> {
+        let Some(volume) = &assignment.volume else { return Vec::new() };
+        let operations = volume.active_operations().map(|spec| Self {
+            spec: spec.clone(),
             volume: volume.clone(),
             repository: assignment.repository.clone().unwrap_or_default(),
             context: context.clone(),
-        })
+        });
+        operations.collect()
     }
 
     pub fn key(&self) -> OperationKey {
@@ -83,8 +84,9 @@ impl Operation {
     /// Returns the phase in `assignments`, or `None` if the operation has ended.
     fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
         let volume = assignments.as_ref()?.volumes.get(self.volume.id())?.volume.as_ref()?;
-        let operation = volume.operation.as_ref()?;
-        if operation.id == self.spec.id { Some(operation.phase()) } else { None }
+        let operation =
+            volume.active_operations().find(|operation| operation.id == self.spec.id)?;
+        Some(operation.phase())
     }
 
     pub fn is_finalizing(&self) -> bool {

@@ -274,6 +274,7 @@ impl Planner<'_> {
     fn is_referenced(&self, volume: &Volume, id: &CopyId) -> bool {
         self.is_current(volume, id)
             || self.is_retained(volume, id)
+            || volume.is_standby_copy(self.node_id.as_str(), id.generation)
             || volume
                 .operation
                 .as_ref()

@@ -17,7 +17,7 @@ use super::context::{Context, ReconcileErrors};
 use super::operation::Operation;
 use super::plan::{Action, plan};
 use super::report::OperationKey;
-use super::{backup, destination, restore};
+use super::{backup, destination, restore, standby};
 use crate::assignment::ById;
 
 /// Delay before retrying failed actions. They are also retried when a container exits.
@@ -172,7 +172,7 @@ impl Reconciler {
         let context = &self.context;
         let local: BTreeMap<_, _> = assigned
             .values()
-            .filter_map(|assignment| Operation::new(context, assignment))
+            .flat_map(|assignment| Operation::all(context, assignment))
             .filter(|operation| operation.spec.node_id() == context.node_id)
             .map(|operation| (operation.key(), operation))
             .collect();
@@ -197,6 +197,8 @@ async fn execute(operation: Operation) -> Option<FollowUp> {
         VolumeOperationKind::Backup => backup::run(&operation).await,
         VolumeOperationKind::Restore => restore::restore(&operation).await.map(|()| None),
         VolumeOperationKind::Verify => restore::verify(&operation).await.map(|()| None),
+        VolumeOperationKind::Standby => standby::receive(&operation).await.map(|()| None),
+        VolumeOperationKind::Failover => standby::fail_over(&operation).await.map(|()| None),
     };
 
     result.unwrap_or_else(|error| {

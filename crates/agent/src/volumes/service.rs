@@ -23,6 +23,7 @@ use super::context::Context;
 use super::operation::{Operation, ignore_progress};
 use super::repository::{to_backup, to_job_repository};
 use super::source::{self, Chunks};
+use super::standby;
 use crate::session_state::SessionState;
 
 /// Timeout for the first message of a transfer and for this node's assignment of the move. The
@@ -49,9 +50,9 @@ impl VolumeDataService {
         Self { context, session, transfers: Mutex::default(), listings }
     }
 
-    /// Waits for an assignment in which `caller` is the destination of the requested move from this
-    /// node.
-    async fn find_move(
+    /// Waits for an assignment in which `caller` is the destination of the requested move or
+    /// standby pass from this node.
+    async fn find_transfer(
         &self,
         caller: &Id<Node>,
         chunks: &mut Streaming<VolumeChunk>,
@@ -63,10 +64,14 @@ impl VolumeDataService {
         loop {
             let live = self.context.live_assignments().unwrap_or_default();
             if let Some(assignment) = live.volumes.get(Id::new(&first.volume_id))
-                && let Some(operation) = Operation::new(&self.context, assignment)
+                && let Some(operation) = Operation::all(&self.context, assignment)
+                    .into_iter()
+                    .find(|operation| operation.spec.id == first.operation_id)
                 && operation.volume.node_id() == Some(&self.context.node_id)
-                && operation.spec.kind() == VolumeOperationKind::Move
-                && operation.spec.id == first.operation_id
+                && matches!(
+                    operation.spec.kind(),
+                    VolumeOperationKind::Move | VolumeOperationKind::Standby
+                )
                 && operation.spec.node_id() == caller
             {
                 return Some(operation);
@@ -97,7 +102,7 @@ impl VolumeData for VolumeDataService {
     ) -> Result<Response<Chunks>, Status> {
         let caller = calling_node(&request)?;
         let mut incoming = request.into_inner();
-        let found = timeout(AUTHORIZE_TIMEOUT, self.find_move(&caller, &mut incoming)).await;
+        let found = timeout(AUTHORIZE_TIMEOUT, self.find_transfer(&caller, &mut incoming)).await;
         let Ok(Some(operation)) = found else {
             let message = format!("node {caller} is not the destination of this move");
             return Err(Status::permission_denied(message));
@@ -105,7 +110,10 @@ impl VolumeData for VolumeDataService {
 
         let token = self.register_transfer(operation.volume.id());
         let cancel_on_drop = token.clone().drop_guard();
-        let chunks = source::send(operation, incoming, token).await?;
+        let chunks = match operation.spec.kind() {
+            VolumeOperationKind::Standby => standby::send(operation, incoming, token).await?,
+            _ => source::send(operation, incoming, token).await?,
+        };
 
         // Mentioning the guard moves it into the closure, so that it lives as long as the stream.
         // The token is then canceled however the transfer ends.

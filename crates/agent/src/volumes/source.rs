@@ -1,12 +1,15 @@
 //! The source of a move. It sends the current copy, and the final changes once the copy is fenced.
 //! Failures are returned to the destination, which reports them.
 
+use std::sync::Arc;
+
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
 use swarm_api::sanitize;
 use swarm_rpc::VolumeChunk;
 use swarm_volume::job::{Command, ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;
+use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
@@ -31,15 +34,29 @@ pub async fn send(
 
     let started = Worker::start_transfer(&operation.context.program, &job).await;
     let (worker, socket) = started.map_err(to_status)?;
+
+    let operation = Arc::new(operation);
+    let job = supervise(operation.clone(), worker);
+    Ok(serve(operation, job, socket, incoming, superseded))
+}
+
+/// Connects `socket` to the destination while `job` supervises the process on its other end.
+pub fn serve(
+    operation: Arc<Operation>,
+    job: impl Future<Output = Result<(), JobError>> + Send + 'static,
+    socket: UnixStream,
+    incoming: Streaming<VolumeChunk>,
+    superseded: CancellationToken,
+) -> Chunks {
     let (reader, mut writer) = socket.into_split();
 
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::select! {
-            result = supervise(&operation, worker) => result.map_err(to_status),
+            result = job => result.map_err(to_status),
             status = relay::write_chunks(incoming, &mut writer) => {
                 Err(Status::aborted(status.message()))
             }
-            () = operation.wait_until_ended() => Err(Status::aborted("the move has ended")),
+            () = operation.wait_until_ended() => Err(Status::aborted("the operation has ended")),
             () = superseded.cancelled() => Err(Status::aborted("the destination reconnected")),
         }
     }));
@@ -53,11 +70,11 @@ pub async fn send(
             Err(join_error) => Some(Err(Status::internal(join_error.to_string()))),
         })
     });
-    Ok(relay::read_chunks(reader).map(Ok).chain(failure).boxed())
+    relay::read_chunks(reader).map(Ok).chain(failure).boxed()
 }
 
 /// Waits for the process, and instructs it to finish once no container can write to the volume.
-async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobError> {
+async fn supervise(operation: Arc<Operation>, mut worker: Worker) -> Result<(), JobError> {
     // The process keeps sending changes until the copy is fenced. Watch it for failures until then.
     let mut fence = std::pin::pin!(operation.fence_when_stopped());
     loop {
@@ -74,7 +91,7 @@ async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobE
 }
 
 /// Converts the error of a job. The destination retries unless the code is `FailedPrecondition`.
-fn to_status(error: JobError) -> Status {
+pub fn to_status(error: JobError) -> Status {
     let message = sanitize::error_message(&error);
     match error.kind {
         ErrorKind::Interrupted => Status::unavailable(message),

@@ -10,12 +10,13 @@ use crate::job::{Command, Event};
 pub struct Control {
     emit: Arc<dyn Fn(&Event) + Send + Sync>,
     finalize: Arc<AtomicBool>,
+    confirm: Arc<AtomicBool>,
 }
 
 impl Control {
     /// Creates a connection that passes events to `emit`.
     pub fn new(emit: impl Fn(&Event) + Send + Sync + 'static) -> Self {
-        Self { emit: Arc::new(emit), finalize: Arc::default() }
+        Self { emit: Arc::new(emit), finalize: Arc::default(), confirm: Arc::default() }
     }
 
     /// Sends an event to the daemon.
@@ -27,11 +28,17 @@ impl Control {
     pub fn apply(&self, command: Command) {
         match command {
             Command::Finalize => self.finalize.store(true, Ordering::SeqCst),
+            Command::Confirm => self.confirm.store(true, Ordering::SeqCst),
         }
     }
 
     /// Returns whether the daemon has sent [`Command::Finalize`].
     pub fn should_finalize(&self) -> bool {
         self.finalize.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether the daemon has sent [`Command::Confirm`].
+    pub fn is_confirmed(&self) -> bool {
+        self.confirm.load(Ordering::SeqCst)
     }
 }

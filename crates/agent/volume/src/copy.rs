@@ -10,8 +10,10 @@
 //!   directly.
 //! - `sender` and `receiver` connect them through a stream, and transfer the blocks that differ.
 //! - `stamp` decides when a file does not have to be read again.
+//! - `checksum` detects damage to a copy that is not in use.
 
 mod block;
+mod checksum;
 mod destination;
 mod error;
 mod metadata;
@@ -28,12 +30,24 @@ mod walk;
 use std::path::Path;
 
 use self::root::Root;
+use self::sender::Writers;
 use crate::control::Control;
 use crate::job::JobError;
 
 /// Runs [`Job::Send`](crate::job::Job::Send) on standard input and output.
 pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Result<(), JobError> {
-    Ok(sender::run(&Root::new(source)?, bandwidth_limit, control)?)
+    Ok(sender::run(&Root::new(source)?, Writers::Stopped, bandwidth_limit, control)?)
+}
+
+/// Runs [`Job::Capture`](crate::job::Job::Capture) on standard input and output.
+pub(crate) fn capture(source: &Path, control: &Control) -> Result<(), JobError> {
+    let unlimited = 0;
+    Ok(sender::run(&Root::new(source)?, Writers::Frozen, unlimited, control)?)
+}
+
+/// Runs [`Job::Checksum`](crate::job::Job::Checksum).
+pub(crate) fn checksum(source: &Path) -> Result<String, JobError> {
+    Ok(checksum::run(&Root::new(source)?)?)
 }
 
 /// Runs [`Job::Receive`](crate::job::Job::Receive) on standard input and output.

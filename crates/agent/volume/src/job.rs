@@ -20,6 +20,12 @@ pub enum Job {
         /// Bytes per second before [`Command::Finalize`]. 0 means unlimited.
         bandwidth_limit: u64,
     },
+    /// Like [`Job::Send`], for a source whose writers are only frozen. Reports [`Event::Converged`]
+    /// when it is ready for the freeze, and [`Event::Captured`] when that can end. The receiver
+    /// finishes only after [`Command::Confirm`].
+    Capture { source: PathBuf },
+    /// Reads all of `source`, and returns one [`Snapshot`] whose ID is a checksum of the tree.
+    Checksum { source: PathBuf },
     /// Makes `destination` an exact copy of the sender's directory, reusing the files of an
     /// interrupted transfer.
     Receive {
@@ -74,6 +80,8 @@ impl Job {
             Self::Send { .. }
             | Self::Receive { .. }
             | Self::Reflink { .. }
+            | Self::Capture { .. }
+            | Self::Checksum { .. }
             | Self::CheckDump { .. } => None,
             Self::Prepare { repository }
             | Self::Backup { repository, .. }
@@ -174,6 +182,8 @@ pub enum Command {
     /// Nothing writes to the source of a [`Job::Send`] anymore: send the remaining changes and
     /// finish.
     Finalize,
+    /// Nothing wrote to the source of a [`Job::Capture`] between `Finalize` and [`Event::Captured`].
+    Confirm,
 }
 
 /// Report from a running job.
@@ -187,6 +197,8 @@ pub enum Event {
     /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent
     /// changes.
     Converged,
+    /// A [`Job::Capture`] has finished reading its source.
+    Captured,
     /// The job succeeded. Contains the snapshots that it created, restored or listed.
     Finished(Vec<Snapshot>),
     Failed(JobError),

@@ -155,6 +155,8 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
 
     if let Job::Send { source, .. }
+    | Job::Capture { source }
+    | Job::Checksum { source }
     | Job::Reflink { source, .. }
     | Job::CheckDump { source, .. }
     | Job::Backup { source, .. } = job
@@ -190,6 +192,10 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
     match job {
         Job::Send { source, bandwidth_limit } => {
             copy::send(&source, bandwidth_limit, control).map(|()| Vec::new())
+        }
+        Job::Capture { source } => copy::capture(&source, control).map(|()| Vec::new()),
+        Job::Checksum { source } => {
+            Ok(vec![Snapshot { id: copy::checksum(&source)?, ..Snapshot::default() }])
         }
         Job::Receive { destination, min_free_bytes } => {
             copy::receive(&destination, min_free_bytes, control).map(|()| Vec::new())

@@ -123,7 +123,7 @@ impl Worker {
         loop {
             match self.next_event().await {
                 Event::Progress { done_bytes, total_bytes } => on_progress(done_bytes, total_bytes),
-                Event::Converged => {}
+                Event::Converged | Event::Captured => {}
                 Event::Finished(snapshots) => return Ok(snapshots),
                 Event::Failed(error) => return Err(error),
             }

@@ -2,8 +2,10 @@
 //!
 //! - [`claim`]: the volumes that a service's tasks use, and which of them are managed.
 //! - [`policy`]: the volume labels that configure backups and the behavior on node loss.
+//! - [`standby`]: the volume labels that configure a standby copy.
 
 pub mod claim;
 pub mod policy;
+pub mod standby;
 
 pub use swarm_api::volume::*;

@@ -7,6 +7,8 @@ mod backups;
 mod cancel;
 mod copies;
 mod create;
+mod discard;
+mod failover;
 mod inspect;
 mod lookup;
 mod ls;
@@ -50,12 +52,16 @@ pub enum VolumeCommand {
     Backup(backup::BackupFlags),
     /// List the backups of a volume
     Backups(backups::BackupsFlags),
-    /// Cancel the move, backup, restore or verification of a volume
+    /// Cancel the move, backup, restore, verification or failover of a volume
     Cancel(cancel::CancelFlags),
-    /// List the current, conflicting and retained copies of managed volumes
+    /// List the current, standby, conflicting and retained copies of managed volumes
     Copies(copies::CopiesFlags),
     /// Create a volume
     Create(create::CreateFlags),
+    /// Delete an outdated copy of a volume, or one that a failover has kept
+    Discard(discard::DiscardFlags),
+    /// Continue with the standby copy of a volume, without the writes since its last pass
+    Failover(failover::FailoverFlags),
     /// Show details of volumes
     Inspect(inspect::InspectFlags),
     /// List the volumes of all nodes
@@ -86,6 +92,8 @@ impl VolumeCommand {
             Self::Cancel(flags) => flags.run(client).await,
             Self::Copies(flags) => flags.run(client).await,
             Self::Create(flags) => flags.run(client).await,
+            Self::Discard(flags) => flags.run(client).await,
+            Self::Failover(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Move(flags) => flags.run(client).await,

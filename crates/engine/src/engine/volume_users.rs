@@ -133,7 +133,11 @@ impl Engine {
     }
 
     /// Pauses all running containers that use the volume, for at most `limit`.
-    pub async fn pause_volume_users(&self, name: &str, limit: Duration) -> Result<VolumePause, EngineError> {
+    pub async fn pause_volume_users(
+        &self,
+        name: &str,
+        limit: Duration,
+    ) -> Result<VolumePause, EngineError> {
         let users = self.lock_users(name, |_| false).await?;
         let running = users.entries.iter().filter(|entry| is_running(entry)).cloned().collect();
         let mut pause = VolumePause {

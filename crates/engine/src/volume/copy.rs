@@ -22,10 +22,10 @@ use crate::EngineError;
 
 const COPIES_DIR: &str = ".copies";
 /// Suffixes of the directories in [`COPIES_DIR`], which are named `VOLUME_ID.GENERATION.SUFFIX`.
-const STAGED: &str = "staged";
+pub(super) const STAGED: &str = "staged";
 const RETIRED: &str = "retired";
 /// File that marks a staged copy as complete. Contains the ID of the operation that wrote the copy.
-const SEAL_FILE: &str = "sealed";
+pub(super) const SEAL_FILE: &str = "sealed";
 /// Content of [`SEAL_FILE`] for a copy that no operation wrote.
 const RESTAGE_OPERATION_ID: &str = "promotion";
 /// File that marks an active copy as fenced. Contains the ID of the operation that holds the fence.
@@ -329,7 +329,7 @@ impl VolumeStore {
         .await?
     }
 
-    fn copy_dir(&self, id: &CopyId, suffix: &str) -> Result<PathBuf, EngineError> {
+    pub(super) fn copy_dir(&self, id: &CopyId, suffix: &str) -> Result<PathBuf, EngineError> {
         let name = format!("{}.{}.{suffix}", id.volume_id, id.generation);
         check_name(&name).map(|()| self.root.join(COPIES_DIR).join(name))
     }
@@ -394,6 +394,6 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     swarm_disk::with_reserved_space(from, || swarm_disk::rename(from, to))
 }
 
-fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

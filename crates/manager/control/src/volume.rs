@@ -12,5 +12,6 @@ pub mod problems;
 pub mod removal;
 pub mod reported;
 mod rpc;
+pub mod standby;
 pub mod unprotected;
 pub mod users;

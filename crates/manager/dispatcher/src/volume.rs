@@ -13,7 +13,9 @@ pub(super) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> Vo
     let operation = volume.operation.as_ref().filter(|operation| operation.node_id() == node_id);
     let repository = operation.and_then(|operation| {
         let name = match operation.kind() {
-            VolumeOperationKind::Move => return None,
+            VolumeOperationKind::Move
+            | VolumeOperationKind::Standby
+            | VolumeOperationKind::Failover => return None,
             VolumeOperationKind::Backup => volume.name(),
             VolumeOperationKind::Restore | VolumeOperationKind::Verify => &operation.source_volume,
         };
@@ -27,7 +29,7 @@ pub(super) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> Vo
 /// sent to nodes.
 pub(super) fn assigned_fields(volume: &Volume) -> Volume {
     let mut volume = Volume { meta: None, history: Vec::new(), backup: None, ..volume.clone() };
-    if let Some(operation) = &mut volume.operation {
+    for operation in volume.operations_mut() {
         operation.progress = None;
     }
     volume

@@ -21,6 +21,7 @@
 //! - `unmanaged` finds data that exists before its volume does.
 //! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
 //!   run there.
+//! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
 //! - `retry` derives delays from the history of operations.
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
@@ -28,10 +29,12 @@ pub(crate) mod adopt;
 pub(crate) mod automatic_move;
 pub(crate) mod binding;
 mod copies;
+pub mod failover;
 mod operation;
 pub(crate) mod replace;
 mod retry;
 pub(crate) mod site;
+mod standby;
 pub(crate) mod unmanaged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +63,7 @@ pub(crate) fn reconcile_volumes(
     for id in ids {
         let mut wakeup: WakeupTime = deadlines.get(&id).copied().unwrap_or_default();
         copies::reconcile(pass, &id, &mut wakeup);
+        standby::reconcile(pass, &id, &mut wakeup);
         replace::replace_stale_tasks(pass, &id);
         if let Some(volume) = pass.volume(&id) {
             if let Some(time) = retry::retry_time(volume, pass.now) {
@@ -80,8 +84,13 @@ pub(crate) fn reconcile_volumes(
 /// volume is available.
 pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let name = volume.name();
-    let options =
-        format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
+    let failover = match failover::standby_copy(view, volume) {
+        Ok(_) => format!("'swarmctl volume failover {name}', "),
+        Err(_) => String::new(),
+    };
+    let options = format!(
+        "run {failover}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
+    );
 
     if volume.node_id().is_none() {
         if !volume.conflicts.is_empty() {

@@ -15,6 +15,7 @@ use super::source::{Item, Source, SourceFile};
 use super::stamp::{self, Reliability, Writeback};
 use super::walk::{self, PAGE_SIZE};
 use crate::control::Control;
+use crate::job::Event;
 
 /// A pass with at most this backlog, in bytes, has converged.
 const SMALL_BACKLOG: u64 = 64 << 20;
@@ -30,10 +31,20 @@ const FIRST_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of files after which entries are flushed, so that the receiver works in parallel.
 const FLUSH_INTERVAL: usize = FILE_WINDOW / 8;
 
+/// State of the source's writers during the final pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Writers {
+    Stopped,
+    /// They can be thawed at any time, so the daemon must confirm the pass afterwards.
+    Frozen,
+}
+
 /// Sends the tree, and reports a failure to the receiver too.
-pub fn run(root: &Root, bandwidth_limit: u64, control: &Control) -> Result<()> {
+pub fn run(root: &Root, writers: Writers, bandwidth_limit: u64, control: &Control) -> Result<()> {
     let mut sender = Sender {
         root,
+        writers,
+        control,
         writeback: Writeback::start(root)?,
         connection: Connection::open(bandwidth_limit, control.clone())?,
         pass: Pass::default(),
@@ -45,6 +56,8 @@ pub fn run(root: &Root, bandwidth_limit: u64, control: &Control) -> Result<()> {
 
 struct Sender<'a> {
     root: &'a Root,
+    writers: Writers,
+    control: &'a Control,
     writeback: Writeback,
     connection: Connection,
     pass: Pass,
@@ -66,6 +79,10 @@ impl Sender<'_> {
 
         self.connection.set_live(false);
         self.send_tree(true)?;
+        if self.writers == Writers::Frozen {
+            self.control.emit(&Event::Captured);
+            self.connection.idle(Duration::MAX, || self.control.is_confirmed())?;
+        }
         self.connection.end(self.pass, true)
     }
 
@@ -84,6 +101,9 @@ impl Sender<'_> {
             previous_backlog = self.backlog;
 
             self.connection.end(self.pass, converged)?;
+            if converged && self.writers == Writers::Frozen {
+                self.control.emit(&Event::Converged);
+            }
             if converged {
                 self.connection.idle(MIN_PAUSE.max(start.elapsed() * PAUSE_FACTOR), || false)?;
             }

@@ -6,6 +6,7 @@ use swarm_api::{Mount, Service, TaskSpec, one_off};
 use swarm_template::{Context, Expander};
 
 use super::policy::{self, NodeLoss};
+use super::standby;
 use crate::mount;
 
 /// A named volume that a slot of a service mounts.
@@ -21,10 +22,12 @@ pub struct Claim<'a> {
 
 impl Claim<'_> {
     /// Returns whether the claim makes its volume managed: the task is its service's only writer,
-    /// or the volume is backed up. Once a volume is managed, all claims are bound to it.
+    /// or the volume has backups or a standby copy. Once a volume is managed, all claims are bound
+    /// to it.
     pub fn is_stateful(&self) -> bool {
         let has_backups = self.mount.volume_labels.contains_key(policy::TARGET_LABEL);
-        (self.is_exclusive || has_backups) && !self.mount.read_only
+        let has_standby = standby::is_declared(&self.mount.volume_labels);
+        (self.is_exclusive || has_backups || has_standby) && !self.mount.read_only
     }
 
     /// Returns whether the old and the new task of a slot must not use the volume at the same time.
@@ -83,6 +86,13 @@ pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String
 /// node.
 pub fn find_mount<'a>(service: &'a Service, name: &str) -> Option<&'a Mount> {
     named_mounts(service.task_spec()?).find(|mount| can_expand_to(service, mount, name))
+}
+
+/// Like [`find_mount`], but returns only a mount with standby labels.
+pub fn find_standby_mount<'a>(service: &'a Service, name: &str) -> Option<&'a Mount> {
+    named_mounts(service.task_spec()?).find(|mount| {
+        standby::is_declared(&mount.volume_labels) && can_expand_to(service, mount, name)
+    })
 }
 
 /// Marks the values that vary between tasks in an expanded name. It is not valid in a volume name.

@@ -1,11 +1,12 @@
-//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of
-//! [`swarm_spec::volume::policy`]. The managers validate the backup target, the cron expressions
-//! and the time zone.
+//! Conversion of `x-on-node-loss`, `x-backup` and `x-standby` to the volume labels of
+//! [`swarm_spec::volume`]. The managers validate the backup target, the cron expressions, the time
+//! zone and the requirements of a standby copy.
 
 use std::collections::BTreeMap;
 
 use swarm_api::Mount;
 use swarm_spec::volume::policy::{self, NODE_LOSS_LABEL};
+use swarm_spec::volume::standby;
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;
@@ -14,6 +15,7 @@ use crate::view::View;
 
 const NODE_LOSS_KEY: &str = "x-on-node-loss";
 const BACKUP_KEY: &str = "x-backup";
+const STANDBY_KEY: &str = "x-standby";
 const RECREATE: &str = "recreate";
 /// Number of fields in a cron expression.
 const CRON_FIELDS: usize = 5;
@@ -24,8 +26,8 @@ type Labels = BTreeMap<String, String>;
 #[derive(Debug)]
 pub struct VolumePolicy {
     node_loss: Option<&'static str>,
-    /// Empty if the volume has no backup policy.
-    backup_labels: Labels,
+    /// Labels of the backup and standby policies, which apply to writable mounts.
+    writer_labels: Labels,
     has_writable_mount: bool,
 }
 
@@ -36,11 +38,12 @@ impl<'a> Converter<'a> {
         let volumes = self.root.get("volumes").and_then(|section| section.entries().ok());
         for (entry, view) in volumes.unwrap_or_default() {
             let node_loss = self.node_loss(&view);
-            let backup_labels = self.report.field_or_default(&view, BACKUP_KEY, |backup| {
+            let mut writer_labels = self.report.field_or_default(&view, BACKUP_KEY, |backup| {
                 check_is_managed(&view, node_loss).map_err(|error| backup.error(error))?;
                 parse_backup(backup)
             });
-            let policy = VolumePolicy { node_loss, backup_labels, has_writable_mount: false };
+            writer_labels.extend(self.report.field_or_default(&view, STANDBY_KEY, parse_standby));
+            let policy = VolumePolicy { node_loss, writer_labels, has_writable_mount: false };
             self.volume_policies.insert(entry.key.clone(), policy);
         }
     }
@@ -62,9 +65,9 @@ impl<'a> Converter<'a> {
         let Some(policy) = self.volume_policies.get_mut(key) else { return };
         let labels = &mut mount.volume_labels;
 
-        // The default must not disable backups, which require a managed volume.
+        // The default must not disable backups or a standby copy, which require a managed volume.
         let has_own_policy =
-            labels.contains_key(NODE_LOSS_LABEL) || !policy.backup_labels.is_empty();
+            labels.contains_key(NODE_LOSS_LABEL) || !policy.writer_labels.is_empty();
         let node_loss =
             if has_own_policy { policy.node_loss } else { policy.node_loss.or(default_node_loss) };
         if let Some(value) = node_loss {
@@ -72,19 +75,18 @@ impl<'a> Converter<'a> {
         }
 
         if !mount.read_only {
-            labels.extend(policy.backup_labels.clone());
+            labels.extend(policy.writer_labels.clone());
             policy.has_writable_mount = true;
         }
     }
 
-    /// Warns about backup policies that apply to no mount.
+    /// Warns about backup and standby policies that apply to no mount.
     pub fn warn_unused_backups(&mut self) {
         for (key, policy) in &self.volume_policies {
-            let backup =
-                self.top_level_object("volumes", key).and_then(|value| value.get(BACKUP_KEY));
-            if !policy.has_writable_mount
-                && let Some(view) = backup
-            {
+            let volume =
+                self.top_level_object("volumes", key).filter(|_| !policy.has_writable_mount);
+            let Some(volume) = volume else { continue };
+            for view in [BACKUP_KEY, STANDBY_KEY].into_iter().filter_map(|name| volume.get(name)) {
                 let message = "ignored: no service of the stack writes to the volume";
                 self.report.warn(&view.node.position, &view.path, message);
             }
@@ -140,6 +142,25 @@ fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
     }
 
     policy::backup(&labels).map_err(|error| view.error(error))?;
+    Ok(labels)
+}
+
+fn parse_standby(view: &View<'_>) -> Result<Labels, Diagnostic> {
+    view.entries()?;
+
+    // One label is always set, so that an empty map enables the copy.
+    let mut labels = Labels::from([(standby::FAILOVER_LABEL.to_owned(), "manual".to_owned())]);
+    for (key, label) in [
+        ("every", standby::EVERY_LABEL),
+        ("failover", standby::FAILOVER_LABEL),
+        ("max-loss", standby::MAX_LOSS_LABEL),
+    ] {
+        if let Some(value) = view.parse_optional(key, View::string)? {
+            labels.insert(label.to_owned(), value);
+        }
+    }
+
+    standby::policy(&labels).map_err(|error| view.error(error))?;
     Ok(labels)
 }
 

@@ -257,6 +257,7 @@ volumes:
       restore: load
       healthcheck: true
       verify: off
+    x-standby: {every: 30s, failover: auto, max-loss: 10m}
 secrets:
   key: {name: real-key, file: data, labels: {m: n}, template_driver: golang}
   variable: {environment: VAR}

@@ -1,4 +1,4 @@
-//! Tests for `x-on-node-loss` and `x-backup`.
+//! Tests for `x-on-node-loss`, `x-backup` and `x-standby`.
 
 use super::*;
 
@@ -26,6 +26,12 @@ fn converts_policies_to_labels_also_after_rendering() {
         (cache, "", "on-node-loss:recreate"),
         (cache, "x-on-node-loss: wait", "on-node-loss:wait"),
         (cache, "x-backup: {to: s3}", "backup.target:s3"),
+        (cache, "x-standby: {}", "standby.failover:manual"),
+        (
+            writer,
+            "x-standby: {every: 5s, failover: auto}",
+            "standby.every:5s, standby.failover:auto",
+        ),
         ("volumes: ['data:/d:ro']", "x-backup: {to: s3}", ""),
         (writer, "x-backup: {target: s3, keep: 7}", "backup.keep:7, backup.target:s3"),
         (
@@ -46,6 +52,7 @@ fn converts_policies_to_labels_also_after_rendering() {
 fn rejects_invalid_policies_with_position() {
     for (volume, expected) in [
         ("x-on-node-loss: never", "x-on-node-loss: must be one of wait, recreate"),
+        ("x-standby: {max-loss: 5s}", "x-standby: invalid max-loss"),
         ("x-backup: {keep: 3}", "x-backup: target is required"),
         ("x-backup: {to: a, target: b}", "x-backup.to: to is an alias of target"),
         ("x-backup: {to: 's3:host/bucket'}", "x-backup.to: must be the name of a backup target"),

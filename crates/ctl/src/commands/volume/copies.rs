@@ -56,6 +56,8 @@ pub fn row(copy: &VolumeCopy) -> Record {
         VolumeCopyRole::Outdated => "outdated",
         VolumeCopyRole::Removed => "removed",
         VolumeCopyRole::Unmanaged => "unmanaged",
+        VolumeCopyRole::Standby => "standby",
+        VolumeCopyRole::Kept => "kept",
     };
 
     let now = SystemTime::now();

@@ -25,7 +25,7 @@ pub(super) fn accept(
     report: &OperationReport,
     now: UnixTime,
 ) -> Option<VolumeProgress> {
-    let operation = volume.operation.as_ref().filter(|op| op.id == report.operation_id)?;
+    let operation = volume.active_operations().find(|op| op.id == report.operation_id)?;
     let reported = report.progress.as_ref()?;
     let reported_stage = reported.stage();
     let stored_stage = operation.stage();

@@ -78,7 +78,7 @@ impl Writer<'_> {
         };
 
         let mut volume = stored.clone();
-        if let Some(operation) = &mut volume.operation {
+        if let Some(operation) = volume.operations_mut().find(|op| op.id == report.operation_id) {
             operation.progress = Some(progress);
         }
         self.update_volume(volume)

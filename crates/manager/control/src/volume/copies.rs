@@ -13,8 +13,9 @@ use swarm_api::volume::RETENTION_PERIOD;
 use swarm_api::{Annotations, CopyRef, Node, Volume, VolumeCondition};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{
-    ListVolumeCopiesRequest, ListVolumeCopiesResponse, PromoteVolumeCopyRequest,
-    PromoteVolumeCopyResponse, VolumeCopy, VolumeCopyRole as Role,
+    DiscardVolumeCopyRequest, DiscardVolumeCopyResponse, ListVolumeCopiesRequest,
+    ListVolumeCopiesResponse, PromoteVolumeCopyRequest, PromoteVolumeCopyResponse, VolumeCopy,
+    VolumeCopyRole as Role,
 };
 
 use super::{lookup, operation};
@@ -56,6 +57,14 @@ fn copies_of(view: &View, name: &str) -> Vec<VolumeCopy> {
             let copy = describe(view, name, current, role);
             copies.push(VolumeCopy { size_bytes: volume.size_bytes, ..copy });
         }
+        if let Some(standby) = &volume.standby
+            && standby.captured_at.is_some()
+        {
+            let copy = copy_ref(volume, &standby.node_id, standby.generation);
+            let copy = describe(view, name, copy, Role::Standby);
+            let created_at = standby.captured_at;
+            copies.push(VolumeCopy { size_bytes: volume.size_bytes, created_at, ..copy });
+        }
         for conflict in &volume.conflicts {
             copies.push(describe(view, name, conflict.clone(), Role::Conflicting));
         }
@@ -83,10 +92,11 @@ fn retained_copies(view: &View, volume: &Volume, role: Role) -> Vec<VolumeCopy> 
     for retained in volume.retained.iter().rev().filter(|retained| !retained.expired) {
         let copy = copy_ref(volume, &retained.node_id, retained.generation);
         let expires_at = retained.expires_at;
+        let role = if retained.is_kept { Role::Kept } else { role };
         copies.push(VolumeCopy {
             size_bytes: retained.size_bytes,
             retired_at: expires_at.map(|time| (UnixTime::from(&time) - RETENTION_PERIOD).into()),
-            expires_at,
+            expires_at: expires_at.filter(|_| !retained.is_kept),
             ..describe(view, volume.copy_name(), copy, role)
         });
     }
@@ -147,12 +157,7 @@ fn promote_in(
     let name = lookup::authorized_name(context, &view, &request.volume)?;
 
     let copies = copies_of(&view, &name);
-    let Some(chosen) = copies.iter().find(|copy| copy.id == request.copy_id) else {
-        return Err(ApiError::NotFound(format!(
-            "volume {name} has no copy {}: see 'swarmctl volume copies {name}'",
-            request.copy_id
-        )));
-    };
+    let chosen = find_copy(&copies, &name, &request.copy_id)?;
     let Some(node) = ready_node(&view, chosen) else {
         let host = &chosen.hostname;
         return Err(ApiError::Conflict(format!("the copy is on node {host}, which is not ready")));
@@ -191,6 +196,55 @@ fn promote_in(
         tx.create(volume)?;
     }
     Ok(id)
+}
+
+fn find_copy<'c>(
+    copies: &'c [VolumeCopy],
+    name: &str,
+    id: &str,
+) -> Result<&'c VolumeCopy, ApiError> {
+    copies.iter().find(|copy| copy.id == id).ok_or_else(|| {
+        ApiError::NotFound(format!(
+            "volume {name} has no copy {id}: see 'swarmctl volume copies {name}'"
+        ))
+    })
+}
+
+/// Makes a node delete an outdated or kept copy. Fails while the current copy cannot be used, because
+/// the chosen one may then be the last.
+pub async fn discard(
+    context: &ControlContext,
+    request: DiscardVolumeCopyRequest,
+) -> Result<DiscardVolumeCopyResponse, ApiError> {
+    context.write_idempotent(|tx| discard_in(context, tx, &request)).await?;
+    Ok(DiscardVolumeCopyResponse {})
+}
+
+fn discard_in(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    request: &DiscardVolumeCopyRequest,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    let mut volume = lookup::managed(context, &view, &request.volume)?;
+    let copies = copies_of(&view, volume.name());
+    let chosen = find_copy(&copies, volume.name(), &request.copy_id)?;
+
+    operation::copy_node(&view, &volume)?;
+    if volume.condition() != VolumeCondition::Present {
+        let message = format!("the current copy of volume {} is not active yet", volume.name());
+        return Err(ApiError::Conflict(message));
+    }
+    if !matches!(chosen.role(), Role::Outdated | Role::Kept) {
+        let message = format!("copy {} is neither outdated nor kept", chosen.id);
+        return Err(ApiError::Conflict(message));
+    }
+
+    let target = chosen.copy.clone().unwrap_or_default();
+    for copy in &mut volume.retained {
+        copy.expired |= copy.node_id == target.node_id && copy.generation == target.generation;
+    }
+    Ok(tx.update(volume)?)
 }
 
 /// Returns a volume without a copy. It inherits the labels of the removed volume of `source`.

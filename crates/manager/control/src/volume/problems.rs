@@ -5,8 +5,10 @@ use std::time::Duration;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation, VolumePhase,
+    Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation,
+    VolumeOperationKind, VolumePhase,
 };
+use swarm_orchestrator::volume::failover::standby_copy;
 use swarm_orchestrator::volume::unavailable_reason;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -75,6 +77,8 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let is_only_waiting = volume.awaits_inventories && volume.conflicts.is_empty() && !is_node_down;
     let remedy = if is_only_waiting {
         "start the nodes that have not reconnected, and remove those that are lost".to_owned()
+    } else if standby_copy(view, volume).is_ok() {
+        format!("{alternative}run 'swarmctl volume failover {name}'")
     } else if copies::has_alternative(view, volume) {
         format!("{alternative}choose from 'swarmctl volume copies {name}', or restore a backup")
     } else {
@@ -118,7 +122,8 @@ fn failed_move(volume: &Volume, now: UnixTime) -> Option<&VolumeOperation> {
     let ended_at = last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
     let is_recent = now.saturating_duration_since(ended_at) < FAILED_MOVE_PERIOD;
 
-    if last.automatic && last.phase() == VolumePhase::Failed && is_recent {
+    let is_failover = last.kind() == VolumeOperationKind::Failover;
+    if last.automatic && !is_failover && last.phase() == VolumePhase::Failed && is_recent {
         Some(last)
     } else {
         None

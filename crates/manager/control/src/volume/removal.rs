@@ -4,6 +4,7 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_api::volume::RETENTION_PERIOD;
 use swarm_api::{Service, Volume};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{RemoveVolumeRequest, RemoveVolumeResponse};
@@ -60,6 +61,10 @@ pub fn remove(
     }
 
     volume.retire_all_copies(now);
+    for copy in volume.retained.iter_mut().filter(|copy| copy.is_kept) {
+        copy.is_kept = false;
+        copy.expires_at = Some((now + RETENTION_PERIOD).into());
+    }
     if copies == Copies::Purge {
         expire_copies(&mut volume);
     }

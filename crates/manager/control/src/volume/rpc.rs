@@ -11,6 +11,11 @@ crate::control_service! {
     promote_volume_copy(PromoteVolumeCopyRequest) -> PromoteVolumeCopyResponse =
         volume::copies::promote,
         audit |request, view| describe_volume(view, &request.volume);
+    discard_volume_copy(DiscardVolumeCopyRequest) -> DiscardVolumeCopyResponse =
+        volume::copies::discard,
+        audit |request, view| describe_volume(view, &request.volume);
+    failover_volume(FailoverVolumeRequest) -> VolumeOperationResponse = volume::standby::fail_over,
+        audit |request, view| describe_volume(view, &request.volume);
     list_unprotected_data(ListUnprotectedDataRequest) -> ListUnprotectedDataResponse =
         volume::unprotected::list;
     move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start,

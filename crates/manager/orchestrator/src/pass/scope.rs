@@ -8,7 +8,7 @@ use swarm_api::{
     VolumeStage,
 };
 use swarm_raft_store::{Action, Change, View};
-use swarm_spec::volume::claim;
+use swarm_spec::volume::{claim, standby};
 
 /// Services and nodes to reconcile.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,6 +63,7 @@ impl Scope {
             // Another service may be waiting for its ports or addresses.
             self.retry_waiting |= change.action != Action::Created;
             self.all_volumes |= may_lift_constraints(change.action, service, change.old());
+            self.all_volumes |= may_change_standby(change.action, service, change.old());
         } else if let Some(node) = change.object::<Node>() {
             self.add_node_change(change.action, node, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
@@ -203,6 +204,13 @@ fn may_lift_constraints(action: Action, service: &Service, old: Option<&Service>
         && (action == Action::Removed || service.task_spec() != Some(spec))
 }
 
+/// Returns whether the spec of a service that has or had a standby policy was changed or removed.
+fn may_change_standby(action: Action, service: &Service, old: Option<&Service>) -> bool {
+    let specs = old.into_iter().chain([service]).filter_map(Service::task_spec);
+    specs.flat_map(claim::named_mounts).any(|mount| standby::is_declared(&mount.volume_labels))
+        && (action != Action::Updated || old.is_none_or(|old| old.spec != service.spec))
+}
+
 /// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup
 /// schedules are ignored.
 fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
@@ -212,6 +220,7 @@ fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
         || volume.condition != old.condition
         || volume.pending_delete != old.pending_delete
         || operation_step(volume) != operation_step(old)
+        || standby_stage(volume) != standby_stage(old)
         || volume.node_id != old.node_id
         || volume.retained != old.retained
         || volume.conflicts != old.conflicts
@@ -223,6 +232,11 @@ fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
 fn operation_step(volume: &Volume) -> Option<(&str, i32, VolumeStage)> {
     let operation = volume.operation.as_ref()?;
     Some((&operation.id, operation.phase, operation.stage()))
+}
+
+/// Returns the stage of the standby pass in progress.
+fn standby_stage(volume: &Volume) -> Option<VolumeStage> {
+    Some(volume.standby.as_ref()?.pass.as_ref()?.stage())
 }
 
 fn host_routes(node: &Node) -> &[String] {

@@ -3,6 +3,7 @@
 use swarm_api::constraint::Constraint;
 use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
 use swarm_spec::volume::policy::BACKUP_PREFIX;
+use swarm_spec::volume::standby;
 
 use super::ingress_network;
 use crate::pass::Pass;
@@ -63,8 +64,8 @@ fn is_equivalent_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task:
         return true;
     }
 
-    let old = &without_backup_settings(old);
-    let current = &without_backup_settings(current);
+    let old = &without_volume_policies(old);
+    let current = &without_volume_policies(current);
     if old == current {
         return true;
     }
@@ -74,10 +75,12 @@ fn is_equivalent_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task:
 }
 
 /// Removes the labels that only the managers read.
-fn without_backup_settings(spec: &TaskSpec) -> TaskSpec {
+fn without_volume_policies(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     for mount in spec.container.iter_mut().flat_map(|container| &mut container.mounts) {
-        mount.volume_labels.retain(|key, _| !key.starts_with(BACKUP_PREFIX));
+        mount
+            .volume_labels
+            .retain(|key, _| !key.starts_with(BACKUP_PREFIX) && !key.starts_with(standby::PREFIX));
     }
     spec
 }

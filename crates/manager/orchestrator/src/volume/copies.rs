@@ -163,11 +163,14 @@ fn may_be_original(pass: &Pass<'_>, volume: &Volume, copy: &CopyRef) -> bool {
         && may_own(pass, volume, Id::new(&copy.node_id))
 }
 
-/// Returns whether a sealed copy is about to be activated, or belongs to the operation in progress.
+/// Returns whether a sealed copy is about to be activated, is the standby copy, or belongs to the
+/// operation in progress.
 fn is_expected(volume: &Volume, copy: &CopyRef) -> bool {
     let is_current = copy.node_id == volume.node_id && copy.generation == volume.generation;
     let operation = volume.operation.as_ref();
-    is_current || operation.is_some_and(|operation| operation.generation == copy.generation)
+    is_current
+        || volume.is_standby_copy(&copy.node_id, copy.generation)
+        || operation.is_some_and(|operation| operation.generation == copy.generation)
 }
 
 /// Makes the nodes delete the sealed copies of operations that ended without a commit. A node
@@ -252,7 +255,7 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
 fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) {
     // Newest first, so that `index` exceeds the limit for the oldest copies.
-    let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
+    let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired && !copy.is_kept);
     for (index, copy) in unexpired.enumerate() {
         let expires_at = copy.expires_at.as_ref().map(UnixTime::from);
         match expires_at.map(|time| clock_skew::retention_deadline(pass, time)) {

@@ -22,7 +22,7 @@ use swarm_api::{
     VolumeOperation, VolumeOperationKind as Kind, VolumePhase, VolumeStage,
 };
 
-use super::{automatic_move, copies, hostname, owner_hostname, replace, set_owner};
+use super::{automatic_move, copies, failover, hostname, owner_hostname, replace, set_owner};
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -207,6 +207,16 @@ impl Operation {
             return Some(Step::Fail(failure));
         }
 
+        if kind == Kind::Failover
+            && self.state.automatic
+            && self.volumes.iter().all(|volume| pass.owner_of(volume).is_some_and(Node::is_ready))
+        {
+            return Some(Step::Cancel("the node with the current copy has returned"));
+        }
+        if kind == Kind::Failover && self.volumes.iter().any(|v| !failover::is_fenced(pass, v)) {
+            return None;
+        }
+
         if is_finished && self.is_finalizing() {
             // The source of a move blocks writes to the volume before the final copy. Nothing does
             // so during a restore, so its commit waits until the tasks have stopped.
@@ -303,13 +313,13 @@ impl Operation {
         let awaits_stop = self.has_reached(VolumeStage::AwaitingStop);
         match self.state.kind() {
             Kind::Backup if awaits_stop => return self.request_stop(pass, wakeup),
-            Kind::Backup | Kind::Verify => return Step::Continue,
+            Kind::Backup | Kind::Verify | Kind::Standby => return Step::Continue,
             Kind::Move
                 if self.state.automatic && !automatic_move::is_needed(pass, &self.volumes) =>
             {
                 return Step::Cancel("no task needs the move any longer");
             }
-            Kind::Move | Kind::Restore => {}
+            Kind::Move | Kind::Restore | Kind::Failover => {}
         }
 
         if let Some(failure) = self.volumes.iter().find_map(|v| successor_failure(pass, v)) {
@@ -326,10 +336,10 @@ impl Operation {
         }
     }
 
-    /// Finalizes if the disruption budgets of the running tasks' services allow it. A restore is
-    /// exempt, because it is often the remedy for a service that is already broken.
+    /// Finalizes if the disruption budgets of the running tasks' services allow it. A restore or
+    /// failover is exempt, because it is often the remedy for a service that is already broken.
     fn request_stop(&self, pass: &Pass<'_>, wakeup: &mut WakeupTime) -> Step {
-        if self.state.kind() == Kind::Restore {
+        if matches!(self.state.kind(), Kind::Restore | Kind::Failover) {
             return Step::Finalize;
         }
 
@@ -476,6 +486,8 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             volume.generation = operation.generation;
             volume.set_condition(VolumeCondition::Present);
         }
+        Kind::Failover => failover::commit(pass, volume, &operation),
+        Kind::Standby => {}
         Kind::Backup => {
             let status = volume.backup.get_or_insert_default();
             record_target_url(pass, status, &operation.target);
@@ -511,7 +523,7 @@ fn fail(volume: &mut Volume, error: &str, now: UnixTime) {
         Some(Kind::Verify) => {
             error.clone_into(&mut volume.backup.get_or_insert_default().verify_error);
         }
-        Some(Kind::Move | Kind::Restore) | None => {}
+        Some(Kind::Move | Kind::Restore | Kind::Standby | Kind::Failover) | None => {}
     }
     volume.end_operation(VolumePhase::Failed, error, now);
 }

@@ -188,6 +188,9 @@ pub(crate) fn describe(pass: &Pass<'_>, volumes: &[&Volume]) -> String {
     let host = hostname(pass, node_id);
     match replacing_operation(volume).map(VolumeOperation::kind) {
         Some(VolumeOperationKind::Move) => format!("volume {name} is moving to node {host}"),
+        Some(VolumeOperationKind::Failover) => {
+            format!("volume {name} is failing over to node {host}")
+        }
         Some(_) => format!("volume {name} is being restored on node {host}"),
         None if pass.node(node_id).is_some_and(Node::is_in_maintenance) => {
             format!("volume {name} is on node {host}, which is drained for maintenance")

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use anyhow::Result;
+use swarm_api::Standby;
 use swarm_api::object::Stored;
 use swarm_api::size::format_decimal;
 use swarm_client::volume::describe_progress;
@@ -114,10 +115,10 @@ impl Entry {
                 format_ago(backup.and_then(|backup| backup.created_at.as_ref()), now),
             )
             .set("Managed", managed.is_some())
-            .set("Status", self.status())
+            .set("Status", self.status(now))
     }
 
-    fn status(&self) -> String {
+    fn status(&self, now: SystemTime) -> String {
         let Some(summary @ VolumeSummary { volume: Some(volume), .. }) = &self.summary else {
             return "unmanaged".to_owned();
         };
@@ -131,8 +132,25 @@ impl Entry {
         }
         parts.extend(summary.backup_problems.iter().cloned());
 
-        if parts.is_empty() { "available".to_owned() } else { parts.join("; ") }
+        if parts.is_empty() {
+            parts.push("available".to_owned());
+        }
+        parts.extend(volume.standby.as_deref().map(|standby| describe_standby(standby, now)));
+        parts.join("; ")
     }
+}
+
+/// Describes a standby copy, such as `standby on w2 from 12 seconds ago`.
+fn describe_standby(standby: &Standby, now: SystemTime) -> String {
+    let host = &standby.hostname;
+    let state = match &standby.captured_at {
+        Some(time) => {
+            format!("standby on {host} from {}", format_ago(Some(time), now).to_lowercase())
+        }
+        None if host.is_empty() => "no standby".to_owned(),
+        None => format!("standby on {host} is incomplete"),
+    };
+    if standby.error.is_empty() { state } else { format!("{state} ({})", standby.error) }
 }
 
 #[cfg(test)]
@@ -160,7 +178,8 @@ mod tests {
         ];
         let volume = |name: &&str| Volume { name: (*name).into(), ..Volume::default() };
         let nodes = vec![("m1".to_owned(), local.iter().map(volume).collect())];
-        let describe = |e: &Entry| format!("{} {} {}", e.volume.name, e.hostname, e.status());
+        let describe =
+            |e: &Entry| format!("{} {} {}", e.volume.name, e.hostname, e.status(SystemTime::now()));
         merge(nodes, summaries, filters).unwrap().iter().map(describe).collect()
     }
 

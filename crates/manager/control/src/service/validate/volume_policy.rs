@@ -1,10 +1,12 @@
-//! Validation of the volume labels that configure backups and the behavior on node loss.
+//! Validation of the volume labels that configure backups, standby copies and the behavior on node
+//! loss.
 
 use swarm_access::error::ApiError;
 use swarm_api::{Mount, Schedule, Service, ServiceSpec};
 use swarm_orchestrator::cron::CronSchedule;
 use swarm_spec::volume::claim;
 use swarm_spec::volume::policy::{self, BackupPolicy};
+use swarm_spec::volume::standby;
 
 use super::invalid;
 use crate::volume::users::{FIRST_SLOT, unmanaged_reason};
@@ -15,6 +17,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let mut with_backups = Vec::new();
     for mount in mounts {
+        check_standby(spec, mount).map_err(|error| error.at(&describe(mount)))?;
         let policy = check_labels(mount).map_err(|error| error.at(&describe(mount)))?;
         if policy.is_some() {
             with_backups.push(mount);
@@ -22,6 +25,40 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     }
 
     if with_backups.is_empty() { Ok(()) } else { check_stateful(spec, &with_backups) }
+}
+
+/// Validates the standby labels of a mount, and that a failover could serve its tasks correctly.
+fn check_standby(spec: &ServiceSpec, mount: &Mount) -> Result<(), ApiError> {
+    let Some(policy) = standby::policy(&mount.volume_labels).map_err(invalid)? else {
+        return Ok(());
+    };
+    let Some(task) = &spec.task else { return Ok(()) };
+
+    let service = Service { spec: Some(spec.clone()), ..Service::default() };
+    let claims = claim::claims(&service, task, FIRST_SLOT);
+    let Some(own) = claims.iter().find(|claim| claim.mount == mount && claim.is_stateful()) else {
+        let reason = unmanaged_reason(&service, mount);
+        return Err(invalid(format!("a standby copy requires a managed volume, but {reason}")));
+    };
+
+    // Each volume is captured separately, so a database and its log would be from different times.
+    if let Some(other) =
+        claims.iter().find(|claim| claim.name != own.name && !claim.mount.read_only)
+    {
+        return Err(invalid(format!(
+            "a standby copy must have all of the service's data, but the service also writes to \
+             volume {}: use subpaths of one volume, or set x-on-node-loss: recreate on the other",
+            other.name
+        )));
+    }
+
+    if policy.has_automatic_failover && !task.singleton {
+        return Err(invalid(
+            "automatic failover requires a singleton service, whose task stops when its node is \
+             isolated: set deploy.x-singleton or --singleton",
+        ));
+    }
+    Ok(())
 }
 
 /// Validates the policy labels of a mount, and returns its backup policy.

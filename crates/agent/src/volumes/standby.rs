@@ -1,0 +1,170 @@
+//! Standby passes and failover. A pass is the transfer of a move, except that the source freezes the
+//! volume's containers instead of stopping them. See `docs/design/standby.md`.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_api::time::to_nanos;
+use swarm_api::{Standby, VolumeStage};
+use swarm_engine::volume::{CopyId, ScratchDir, StandbyRecord};
+use swarm_rpc::VolumeChunk;
+use swarm_volume::job::{Command, Event, Job, JobError};
+use swarm_volume::worker::Worker;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, Streaming};
+
+use super::backup::clone_paused;
+use super::destination;
+use super::operation::{Operation, failure, ignore_progress, min_free_bytes};
+use super::source::{self, Chunks, to_status};
+
+/// Maximum time for which containers are frozen on a filesystem without reflinks.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time without progress after which the standby node gives up a pass.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Runs a pass on the standby node. It is not retried here, because each attempt freezes the tasks.
+pub async fn receive(operation: &Operation) -> Result<(), JobError> {
+    let standby = standby_of(operation)?;
+    let store = operation.context.engine.volumes();
+    let _permit = operation.context.standby_permits.acquire().await;
+
+    let spare = copy_id(operation, standby.spare_generation);
+    let dir = store.stage(&spare, &operation.spec.id).await.map_err(failure)?.data_dir;
+    let min_free_bytes = min_free_bytes(&dir).await?;
+    let job = Job::Receive { destination: dir.clone(), min_free_bytes };
+    destination::receive(operation, &job, STALL_TIMEOUT, || {}).await?;
+
+    let captured_at = operation.spec.started_at.as_ref().map_or(0, to_nanos);
+    let record = StandbyRecord { captured_at, checksum: checksum(operation, &dir).await? };
+    let id = copy_id(operation, standby.generation);
+    store.commit_standby(&spare, &id, operation.name(), record).await.map_err(failure)?;
+
+    operation.report_stage(VolumeStage::Finished);
+    Ok(())
+}
+
+/// Starts sending a pass from the node with the current copy.
+pub async fn send(
+    operation: Operation,
+    incoming: Streaming<VolumeChunk>,
+    superseded: CancellationToken,
+) -> Result<Chunks, Status> {
+    let source = operation.current_data_dir().await.map_err(to_status)?;
+    let clone = begin_pass(&operation, &source).await.map_err(to_status)?;
+    let job = match &clone {
+        Some(clone) => Job::Send { source: clone.path(), bandwidth_limit: 0 },
+        None => Job::Capture { source },
+    };
+
+    let started = Worker::start_transfer(&operation.context.program, &job).await;
+    let (worker, socket) = started.map_err(to_status)?;
+
+    let operation = Arc::new(operation);
+    let job = supervise(operation.clone(), worker, clone);
+    Ok(source::serve(operation, job, socket, incoming, superseded))
+}
+
+/// Records that the pass is being served, and clones the volume if its filesystem has reflinks.
+async fn begin_pass(operation: &Operation, source: &Path) -> Result<Option<ScratchDir>, JobError> {
+    // Otherwise the standby node could keep the tasks frozen by reconnecting.
+    let mut last_pass_id = operation.context.lock_pauses(operation.volume.id()).await;
+    if *last_pass_id == operation.spec.id {
+        return Err(failure("the pass was interrupted"));
+    }
+    last_pass_id.clone_from(&operation.spec.id);
+
+    // Cloning a file first writes it to disk, which would otherwise happen during the pause.
+    let store = operation.context.engine.volumes();
+    store.sync().await.map_err(failure)?;
+    clone_paused(operation, source).await
+}
+
+async fn supervise(
+    operation: Arc<Operation>,
+    mut worker: Worker,
+    clone: Option<ScratchDir>,
+) -> Result<(), JobError> {
+    if clone.is_some() {
+        worker.send(Command::Finalize).await;
+    } else {
+        wait_for_event(&mut worker, Event::Converged).await?;
+        send_frozen(&operation, &mut worker).await?;
+        worker.send(Command::Confirm).await;
+    }
+    worker.wait(ignore_progress).await.map(drop)
+}
+
+/// Keeps the volume's containers frozen while the process reads the last changes.
+async fn send_frozen(operation: &Operation, worker: &mut Worker) -> Result<(), JobError> {
+    let context = &operation.context;
+    let _pauses = context.lock_pauses(operation.volume.id()).await;
+
+    let start = Instant::now();
+    let pause = context.engine.pause_volume_users(operation.name(), FREEZE_TIMEOUT).await;
+    let pause = pause.map_err(failure)?;
+    worker.send(Command::Finalize).await;
+
+    let Ok(result) = timeout(FREEZE_TIMEOUT, wait_for_event(worker, Event::Captured)).await else {
+        return Err(failure(format!(
+            "the changed files were not sent within the pause of {FREEZE_TIMEOUT:?}: check the \
+             connection, or store the volumes on XFS or Btrfs"
+        )));
+    };
+    result?;
+
+    if !pause.is_intact() {
+        return Err(failure("a container was started or unpaused during the pass"));
+    }
+    tracing::debug!(volume = operation.name(), pause = ?start.elapsed(), "captured volume");
+    Ok(())
+}
+
+async fn wait_for_event(worker: &mut Worker, expected: Event) -> Result<(), JobError> {
+    loop {
+        match worker.next_event().await {
+            Event::Failed(error) => return Err(error),
+            event if event == expected => return Ok(()),
+            _ => {}
+        }
+    }
+}
+
+/// Checks the standby copy for a failover. It stays unchanged until the commit, after which the
+/// reconciler activates it like any promoted copy.
+pub async fn fail_over(operation: &Operation) -> Result<(), JobError> {
+    let standby = standby_of(operation)?;
+    let store = operation.context.engine.volumes();
+    let found = store.standby(&copy_id(operation, standby.generation)).await.map_err(failure)?;
+
+    let invalid = |state| failure(format!("the standby copy on node {} {state}", standby.hostname));
+    let Some((dir, record)) = found else { return Err(invalid("is missing")) };
+    // For example, the node's disk was reverted to a snapshot.
+    if record.captured_at < standby.captured_at.as_ref().map_or(0, to_nanos) {
+        return Err(invalid("is older than the managers have recorded"));
+    }
+    if checksum(operation, &dir).await? != record.checksum {
+        return Err(invalid("is corrupt: its files have changed since the last pass"));
+    }
+
+    operation.check_replaceable().await?;
+    operation.report_stage(VolumeStage::AwaitingStop);
+    operation.wait_until_finalizing().await;
+    operation.report_stage(VolumeStage::Finished);
+    Ok(())
+}
+
+async fn checksum(operation: &Operation, dir: &Path) -> Result<String, JobError> {
+    let job = Job::Checksum { source: dir.to_owned() };
+    Ok(operation.run_snapshot_job(&job).await?.id)
+}
+
+fn standby_of(operation: &Operation) -> Result<&Standby, JobError> {
+    operation.volume.standby.as_deref().ok_or_else(|| failure("the volume has no standby copy"))
+}
+
+fn copy_id(operation: &Operation, generation: u64) -> CopyId {
+    CopyId { volume_id: operation.volume.id.clone(), generation }
+}

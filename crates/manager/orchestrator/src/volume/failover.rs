@@ -1,0 +1,259 @@
+//! Failover to the standby copy: its preconditions, its automatic start and its commit. In between,
+//! it is an operation like a restore. See `docs/design/standby.md`.
+
+use std::time::Duration;
+
+use swarm_api::id::Id;
+use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
+use swarm_api::{
+    CopyRef, Node, Service, Standby, Task, TaskState, Volume, VolumeCondition, VolumeOperation,
+    VolumeOperationKind, VolumePhase, duration,
+};
+use swarm_raft_store::View;
+use swarm_spec::volume::claim;
+
+use super::binding::sharing_services;
+use super::{set_owner, standby};
+use crate::lease::{LEASE_DURATION, is_singleton};
+use crate::orchestrate::clock_skew::timeout_start;
+use crate::pass::Pass;
+use crate::pass::wake::WakeupTime;
+use crate::slot::node_condition::lease_expiry;
+
+/// Delay before a failed automatic failover is repeated.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Reason that a volume cannot fail over.
+#[derive(Debug, thiserror::Error)]
+pub enum Obstacle {
+    #[error("it has no complete standby copy")]
+    NoCopy,
+    #[error("its standby node {host} is not ready")]
+    NodeNotReady { host: String },
+    #[error("its standby node {host} is not active, or does not satisfy its services' placement")]
+    NodeUnsuitable { host: String },
+    #[error("another copy may be newer than the current one")]
+    InDoubt,
+    #[error("task {task} is not a singleton, so it may still be running on node {host}")]
+    Unfenced { task: String, host: String },
+    #[error("it could lose the writes of {loss}, but max-loss is {limit}")]
+    ExceedsMaxLoss { loss: String, limit: String },
+    #[error("the age of its standby copy is unknown, because the leader's clock has changed")]
+    UnknownAge,
+    #[error("node {host} is drained for maintenance")]
+    Maintenance { host: String },
+    #[error("most nodes failed at once, so the managers may be the ones that are isolated")]
+    MassFailure,
+    #[error("a user has canceled it")]
+    Canceled,
+    #[error("the last attempt failed: {error}")]
+    Failed { error: String },
+}
+
+/// Returns the volume's standby copy. Fails if not even a user can fail over to it.
+pub fn standby_copy<'v>(view: &View, volume: &'v Volume) -> Result<&'v Standby, Obstacle> {
+    let standby = volume.standby.as_deref().filter(|standby| standby.captured_at.is_some());
+    let standby = standby.ok_or(Obstacle::NoCopy)?;
+
+    if !view.get::<Node>(Id::new(&standby.node_id)).is_some_and(Node::is_ready) {
+        return Err(Obstacle::NodeNotReady { host: standby.hostname.clone() });
+    }
+    if volume.is_in_doubt() {
+        return Err(Obstacle::InDoubt);
+    }
+    Ok(standby)
+}
+
+/// Fails if a task may keep writing to the current copy after a failover, because its node cannot be
+/// reached and it has no lease.
+pub fn check_fencing(view: &View, volume: &Volume) -> Result<(), Obstacle> {
+    let Some(node_id) = volume.node_id() else { return Ok(()) };
+    if view.owner_of(volume).is_some_and(Node::is_ready) {
+        return Ok(());
+    }
+
+    for task in view.tasks_by_node(node_id) {
+        let may_run = task.occupies_node() || task.state() == TaskState::Orphaned;
+        if may_run && !is_singleton(task) && may_write(view, task, volume) {
+            return Err(Obstacle::Unfenced {
+                task: task.slot_name(),
+                host: volume.hostname.clone(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a task on the volume's node has a writable mount of it.
+fn may_write(view: &View, task: &Task, volume: &Volume) -> bool {
+    let Some(service) = view.get::<Service>(task.service_id()) else {
+        return task.volumes.iter().any(|binding| binding.volume_id == volume.id);
+    };
+
+    let mut mounts = task.spec.as_deref().into_iter().flat_map(claim::named_mounts);
+    mounts.any(|mount| {
+        let name = claim::volume_name(service, mount, task.slot);
+        !mount.read_only && name.as_deref() == Some(volume.name())
+    })
+}
+
+/// Returns the time at which the node was marked as down, or `None` if it is not down.
+pub(super) fn down_since(node: &Node) -> Option<UnixTime> {
+    let since = node.status.as_ref()?.since.as_ref().map(UnixTime::from)?;
+    if node.is_down() { Some(since) } else { None }
+}
+
+/// Starts a failover if the volume's node is down and nothing forbids it. Otherwise records why not.
+pub(super) fn start_automatic(
+    pass: &mut Pass<'_>,
+    volume: &mut Volume,
+    max_loss: Duration,
+    wakeup: &mut WakeupTime,
+) {
+    let Some(since) = pass.owner_of(volume).and_then(down_since) else { return };
+    let is_needed = sharing_services(pass, volume)
+        .any(|service| service.replicas() != Some(0) || service.is_sleeping());
+    if volume.operation.is_some() || !is_needed {
+        return;
+    }
+
+    let checked = check_earlier_attempt(pass, volume, since, wakeup)
+        .and_then(|()| check_automatic(pass, volume, since, max_loss));
+    let Some(standby) = volume.standby.as_deref_mut() else { return };
+    let loss = match checked {
+        Ok(loss) => loss,
+        Err(obstacle) => {
+            standby.error = format!("no automatic failover: {obstacle}");
+            return;
+        }
+    };
+
+    standby.error.clear();
+    let node_id = standby.node_id.clone();
+    let host = &volume.hostname;
+    let reason = format!("node {host} is down; at most {} of writes are lost", format_loss(loss));
+    volume.operation = Some(VolumeOperation {
+        id: pass.new_id(),
+        kind: VolumeOperationKind::Failover.into(),
+        node_id,
+        generation: volume.allocate_generation(),
+        automatic: true,
+        reason,
+        started_at: Some(pass.now.into()),
+        phase_changed_at: Some(pass.now.into()),
+        ..VolumeOperation::default()
+    });
+}
+
+/// Fails if a failover was canceled during this outage, or has failed recently.
+fn check_earlier_attempt(
+    pass: &Pass<'_>,
+    volume: &Volume,
+    down_since: UnixTime,
+    wakeup: &mut WakeupTime,
+) -> Result<(), Obstacle> {
+    let last = volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Failover);
+    let Some(last) = last else { return Ok(()) };
+    let ended_at = last.phase_changed_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+    let retry_at = timeout_start(pass, ended_at) + RETRY_DELAY;
+
+    match last.phase() {
+        VolumePhase::Canceled if ended_at > down_since => Err(Obstacle::Canceled),
+        VolumePhase::Failed if retry_at > pass.now => {
+            wakeup.request_at(retry_at);
+            Err(Obstacle::Failed { error: last.error.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the longest period of writes that a failover would lose. Fails if only a user may decide.
+fn check_automatic(
+    pass: &Pass<'_>,
+    volume: &Volume,
+    down_since: UnixTime,
+    max_loss: Duration,
+) -> Result<Duration, Obstacle> {
+    let standby = standby_copy(pass.view, volume)?;
+    check_fencing(pass.view, volume)?;
+
+    let node = pass.node(Id::new(&standby.node_id));
+    if !node.is_some_and(|node| node.is_available() && standby::is_suitable(pass, volume, node)) {
+        return Err(Obstacle::NodeUnsuitable { host: standby.hostname.clone() });
+    }
+    let owner = pass.owner_of(volume);
+    if owner.is_some_and(Node::is_in_maintenance) {
+        return Err(Obstacle::Maintenance { host: volume.hostname.clone() });
+    }
+    if owner.is_some_and(Node::is_eviction_paused) {
+        return Err(Obstacle::MassFailure);
+    }
+
+    // Passes start only while the node is ready.
+    let captured_at = standby.captured_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
+    if captured_at > down_since {
+        return Err(Obstacle::UnknownAge);
+    }
+
+    // A task on an isolated node keeps writing until its lease expires.
+    let loss = (down_since + LEASE_DURATION).saturating_duration_since(captured_at);
+    if loss > max_loss {
+        let limit = duration::format(max_loss);
+        return Err(Obstacle::ExceedsMaxLoss { loss: format_loss(loss), limit });
+    }
+    Ok(loss)
+}
+
+fn format_loss(loss: Duration) -> String {
+    duration::format(Duration::from_secs(loss.as_secs() + 1))
+}
+
+/// Returns the time at which the last lease of a writer on an unreachable node expires, if any.
+fn last_lease_expiry(pass: &Pass<'_>, volume: &Volume) -> Option<UnixTime> {
+    let tasks = pass.tasks_of_node(volume.node_id()?);
+    let writers = tasks.filter(|task| may_write(pass.view, task, volume));
+    writers.filter_map(|task| lease_expiry(pass, task)).max()
+}
+
+/// Returns whether the leases of all writers on an unreachable node have expired. The restart delay
+/// of a singleton is not enough, because it holds back only the task of the same slot.
+pub(super) fn is_fenced(pass: &Pass<'_>, volume: &Volume) -> bool {
+    last_lease_expiry(pass, volume).is_none_or(|expiry| expiry <= pass.now)
+}
+
+/// Requests a pass for the time at which a failover in progress may be committed.
+pub(super) fn wake_when_fenced(pass: &Pass<'_>, volume: &Volume, wakeup: &mut WakeupTime) {
+    let kind = volume.operation.as_ref().map(VolumeOperation::kind);
+    if kind == Some(VolumeOperationKind::Failover)
+        && let Some(expiry) = last_lease_expiry(pass, volume)
+        && expiry > pass.now
+    {
+        wakeup.request_at(expiry);
+    }
+}
+
+/// Promotes the standby copy, and keeps the current one for the writes that only it has.
+pub(super) fn commit(pass: &Pass<'_>, volume: &mut Volume, operation: &VolumeOperation) {
+    let source = volume.standby.as_ref().map(|standby| CopyRef {
+        node_id: standby.node_id.clone(),
+        volume_id: volume.id.clone(),
+        generation: standby.generation,
+    });
+    let previous_node_id = volume.node_id.clone();
+
+    volume.retire_all_copies(pass.now);
+    for copy in &mut volume.retained {
+        copy.is_kept |= copy.node_id == previous_node_id && copy.generation == volume.generation;
+    }
+
+    set_owner(pass, volume, operation.node_id());
+    volume.generation = operation.generation;
+    // Without a source, a new generation would start empty.
+    volume.set_condition(if source.is_some() {
+        VolumeCondition::New
+    } else {
+        VolumeCondition::Missing
+    });
+    volume.promoted_from = source;
+}
