@@ -13,8 +13,8 @@ use support::{Cluster, Outcome, binary, eventually, find_tool};
 use tempfile::TempDir;
 
 mod audit;
+mod setting;
 
-const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376";
 const STACK_LABEL: &str = "com.docker.stack.namespace=shop";
 
 /// A cluster and a remote user's home directory, which holds the user's contexts.
@@ -25,7 +25,8 @@ struct RemoteUser {
 
 impl RemoteUser {
     fn new(managers: u8, workers: u8) -> Self {
-        let cluster = Cluster::with_flags(managers, workers, DAEMON_FLAGS);
+        let cluster = Cluster::with_busybox(managers, workers);
+        cluster.ctl("m1", &["update", "--remote-api", "on"]).ok();
         Self { cluster, home: TempDir::new().expect("failed to create temp directory") }
     }
 
@@ -106,6 +107,7 @@ fn enforces_role_permissions() {
         ("image ls", [true, true, true]),
         ("join-token -q worker", [false, false, true]),
         ("node update --availability active m1", [false, false, true]),
+        ("update --remote-ui on", [false, false, true]),
         ("client ls", [true, true, true]),
         ("client create --role admin more", [false, false, true]),
         // Only root on a node may change its cluster membership.

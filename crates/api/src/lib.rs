@@ -48,6 +48,7 @@ pub mod floating_address;
 pub mod interface;
 pub mod port;
 pub mod port_owner;
+pub mod remote_access;
 pub mod static_address;
 pub mod subnet;
 

@@ -4,7 +4,7 @@ use std::fmt::{Display, Formatter};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use swarm_api::{Node, NodeRole};
+use swarm_api::{Node, NodeRole, RemoteAccess};
 
 /// Default path of the daemon socket.
 pub const DEFAULT_SOCKET: &str = "/run/swarmd/swarmd.sock";
@@ -129,17 +129,29 @@ impl Display for Endpoint {
 
 /// Returns the endpoints on which the managers among `nodes` accept remote clients, and whether any
 /// manager is listening. If none is, returns each manager's address with the default port instead.
-pub fn manager_endpoints(nodes: &[Node]) -> (Vec<String>, bool) {
+pub fn manager_endpoints(nodes: &[Node], settings: &RemoteAccess) -> (Vec<String>, bool) {
     let mut listening = Vec::new();
     let mut assumed = Vec::new();
+    let port = settings.api_port;
+
+    if port != 0 {
+        for name in &settings.names {
+            let host = if name.contains(':') { format!("[{name}]") } else { name.clone() };
+            listening.push(format!("tcp://{host}:{port}"));
+        }
+    }
 
     for manager in nodes.iter().filter(|node| node.role() == NodeRole::Manager) {
         let Some(description) = &manager.description else { continue };
         for addr in &description.client_addrs {
             listening.push(format!("tcp://{addr}"));
         }
-        if let Some((host, _)) = description.listen_addr.rsplit_once(':') {
-            assumed.push(format!("tcp://{host}:{DEFAULT_PORT}"));
+
+        let Some((host, _)) = description.listen_addr.rsplit_once(':') else { continue };
+        assumed.push(format!("tcp://{host}:{DEFAULT_PORT}"));
+        // The node's own configuration of a port takes precedence.
+        if port != 0 && !description.client_ports.contains(&port) {
+            listening.push(format!("tcp://{host}:{port}"));
         }
     }
 

@@ -269,10 +269,10 @@ impl Args {
         self.hostname.clone().unwrap_or_else(kernel_hostname)
     }
 
-    /// Returns whether the node serves remote clients, which requires a server certificate.
+    /// Returns whether a configured port serves remote clients, which requires a certificate.
     pub fn serves_clients(&self) -> bool {
         let serves_metrics = self.metrics_addr.is_some_and(|address| !address.ip().is_loopback());
-        serves_metrics || !self.docker_api_tcp.is_empty()
+        serves_metrics || !self.docker_api_tcp.is_empty() || self.ui_addr.is_some()
     }
 
     /// Returns the non-loopback listening ports, excluding the cluster port.

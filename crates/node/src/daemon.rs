@@ -30,12 +30,12 @@ use crate::host::Host;
 use crate::membership::Membership;
 use crate::metrics;
 use crate::node_service::NodeService;
+use crate::remote_access;
 use crate::server::router::Router;
 use crate::server::{bind_local, serve_local, socket_path};
 use crate::service_manager;
 use crate::shutdown::Shutdown;
 use crate::shutdown::command::record_state_dir;
-use crate::ui;
 
 /// Services on the local socket that do not require a manager.
 const LOCAL_SERVICES: [&str; 4] = [
@@ -91,7 +91,8 @@ pub async fn run(
         DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
     crate::reload::spawn(&host, hangups, docker.api.clone());
     let webhooks = crate::gitops::start(&membership, router.clone());
-    ui::serve(&host, router.clone(), webhooks).await?;
+    let remote_ports =
+        remote_access::serve(&host, router.clone(), docker.handler.clone(), webhooks).await?;
 
     // Serve the local socket last, so that a response implies that the Docker API sockets exist.
     // Earlier connections wait in the backlog.
@@ -129,6 +130,7 @@ pub async fn run(
     membership.stop().await;
     address_monitor.await.context("host address monitor failed")?;
     serving.await.context("local socket server failed")?;
+    remote_ports.await.context("remote access failed")?;
     docker.shut_down(has_containers).await?;
     containers.wait_for_tasks().await;
     repairs.await.context("network repair failed")?;

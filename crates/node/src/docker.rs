@@ -1,6 +1,7 @@
-//! Serves the Docker API on this host's sockets and ports. The ports also serve `swarmctl`.
+//! Serves the Docker API on this host's sockets, and on the ports that `remote_access` opens. The
+//! ports also serve `swarmctl`.
 
-pub mod certificate;
+mod certificate;
 mod host_socket;
 mod port;
 mod sockets;
@@ -13,12 +14,13 @@ use parking_lot::Mutex;
 use swarm_budget::Pool;
 use swarm_ca::Caller;
 use swarm_client::Client;
-use swarm_docker_api::{Api, ApiServer, ClientFactory, Listener, SupportCollector, User};
+use swarm_docker_api::{Access, Api, ApiServer, ClientFactory, Listener, SupportCollector, User};
 use swarm_plugin::Plugins;
 use swarm_standalone::Containers;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tonic::transport::server::TcpConnectInfo;
@@ -31,7 +33,7 @@ use self::port::ClientPort;
 use self::sockets::Sockets;
 use crate::args::Args;
 use crate::host::Host;
-use crate::server::clients::{AcceptedConnection, ClientService};
+use crate::server::clients::ClientService;
 use crate::server::router::Router;
 use crate::state::settings::Settings;
 
@@ -42,6 +44,7 @@ const ACCEPT_QUEUE_SIZE: usize = 64;
 pub struct DockerApi {
     /// State shared by the handlers.
     pub api: Api,
+    pub handler: ApiServer,
     server_tasks: JoinSet<()>,
     sockets: Sockets,
 }
@@ -75,29 +78,20 @@ impl DockerApi {
             host.cancel.clone(),
         );
 
-        let handler = ApiServer::new(api.clone(), client_factory(router.clone()));
+        let handler = ApiServer::new(api.clone(), client_factory(router));
         host.docker_handler
             .set(handler.clone())
             .map_err(|_| anyhow!("Docker API server is already running"))?;
 
-        let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
-        let ports = open_ports(host, sender).await?;
         let (sockets, listeners) =
             Sockets::open(host).await.context("failed to open Docker API sockets")?;
 
         let mut server_tasks = JoinSet::new();
-        if !ports.is_empty() {
-            let service = ClientService { router, session: host.session.subscribe() };
-            server_tasks.spawn(service.serve(accepted, host.cancel.clone()));
-        }
         for socket in listeners {
             spawn_server(&mut server_tasks, socket, &handler, host);
         }
-        for port in ports {
-            spawn_server(&mut server_tasks, port, &handler, host);
-        }
 
-        Ok(Self { api, server_tasks, sockets })
+        Ok(Self { api, handler, server_tasks, sockets })
     }
 
     /// Waits for all requests to complete. The sockets are retained if containers on this node may
@@ -151,38 +145,31 @@ pub fn client_addrs(args: &Args, settings: &Settings) -> Vec<String> {
     args.docker_api_tcp.iter().flat_map(|port| port.swarmctl_endpoints(host)).collect()
 }
 
-/// Binds the configured TCP ports. They accept clients once the node is in a cluster. `swarmctl`
-/// connections are sent to `grpc_connections`.
-async fn open_ports(
+/// Serves Docker clients and `swarmctl` on a TCP port until `closed` is canceled. The port accepts
+/// clients once the node is in a cluster.
+pub async fn serve_port(
     host: &Host,
-    grpc_connections: mpsc::Sender<AcceptedConnection>,
-) -> Result<Vec<ClientPort>> {
-    let mut ports = Vec::new();
-    for port in &host.args.docker_api_tcp {
-        let listener = TcpListener::bind(port.address)
-            .await
-            .with_context(|| format!("failed to bind --docker-api-tcp {}", port.address))?;
+    handler: ApiServer,
+    router: Router,
+    listener: TcpListener,
+    access: Access,
+    closed: CancellationToken,
+) {
+    let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
+    let port = ClientPort::new(host, listener, access, sender, closed.clone());
+    let mut accept_loop = JoinSet::new();
+    accept_loop.spawn_on(handler.serve(port, closed.clone()), host.budgets.runtime(Pool::Admin));
 
-        ports.push(ClientPort::new(
-            listener,
-            port.access,
-            host.api_tls.subscribe(),
-            host.session.subscribe(),
-            grpc_connections.clone(),
-            &host.budgets,
-        ));
-    }
-    Ok(ports)
+    let service = ClientService { router, session: host.session.subscribe() };
+    tokio::join!(service.serve(accepted, closed), accept_loop.join_all());
 }
 
-/// Spawns a task that obtains and renews the server certificate, if the node serves remote clients.
+/// Spawns a task that obtains and renews the server certificate while the node serves remote
+/// clients.
 pub fn spawn_certificate_renewer(host: &Host) {
-    if !host.args.serves_clients() {
-        return;
-    }
-
     let renewer = CertificateRenewer {
-        extra_names: host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect(),
+        has_configured_ports: host.args.serves_clients(),
+        configured_names: host.args.certificate_names(),
         session: host.session.subscribe(),
         tls: host.api_tls.clone(),
     };

@@ -32,6 +32,7 @@ use crate::engine_service::HandlerCell;
 use crate::network::NodeNetwork;
 use crate::recover::lock_state_dir;
 use crate::registry;
+use crate::remote_access::UnboundPorts;
 use crate::server::router::ManagerRoutes;
 use crate::server::rpc_metrics::RpcMetrics;
 use crate::state::StateDir;
@@ -82,6 +83,8 @@ pub struct Host {
     pub disk_pressure: watch::Receiver<DiskPressure>,
     /// TLS configuration of the remote client ports, or `None` while the node is not in a cluster.
     pub api_tls: watch::Sender<Option<ApiTls>>,
+    /// Ports of the remote access setting that this node cannot bind.
+    pub unbound_ports: UnboundPorts,
     /// Controller for followed stacks, set once the APIs that it uses are served.
     pub gitops: watch::Sender<Option<Arc<swarm_gitops::Syncer>>>,
     /// Controllers of the local manager. Empty unless one is running.
@@ -171,6 +174,7 @@ impl Host {
             controllers: watch::Sender::default(),
             checks: crate::problems::host_checks(),
             api_tls: watch::Sender::new(None),
+            unbound_ports: UnboundPorts::default(),
             traces: Traces::open(args.otlp.as_deref(), args.node_name())
                 .context("invalid --otlp")?,
             rpc_metrics: RpcMetrics::default(),

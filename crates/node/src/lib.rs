@@ -37,6 +37,7 @@ mod problems;
 mod recover;
 mod registry;
 mod reload;
+mod remote_access;
 mod server;
 mod service_manager;
 mod shutdown;

@@ -15,6 +15,7 @@ use swarm_standalone::problems::FailedStarts;
 
 use crate::config::problems::ConfigFile;
 use crate::host::Host;
+use crate::remote_access::RemotePorts;
 
 /// Returns the checks of the host's components.
 pub fn host_checks() -> Checks<Arc<Host>> {
@@ -25,6 +26,7 @@ pub fn host_checks() -> Checks<Arc<Host>> {
         check: FailingJobs,
         select: |host| Some(host.controllers.borrow().clone()),
     });
+    checks.add(Component { check: RemotePorts, select: |host| Some(host.unbound_ports.clone()) });
     checks.add_probe(ConfigFile);
     checks
 }

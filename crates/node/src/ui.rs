@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use swarm_agent::session_state::SessionState;
 use swarm_api::{ApiClient, time};
@@ -21,11 +20,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tower::ServiceExt;
 
-use crate::docker::certificate::CertificateRenewer;
 use crate::host::Host;
 use crate::server::clients::ClientService;
 use crate::server::router::Router;
@@ -40,22 +39,24 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves the web UI and `webhooks` on `--ui-addr`, if specified, until the host is canceled. RPCs
+/// Serves the web UI and `webhooks` until `closed` is canceled, which also ends all sessions. RPCs
 /// are sent to `router`.
-pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()> {
-    let Some(port) = &host.args.ui_addr else { return Ok(()) };
-    let listener = TcpListener::bind(port.address)
-        .await
-        .with_context(|| format!("--ui-addr {}", port.address))?;
+pub async fn serve_port(
+    host: &Host,
+    router: Router,
+    webhooks: Webhooks,
+    listener: TcpListener,
+    closed: CancellationToken,
+) {
+    let server = new_server(host, router, closed.clone());
+    let tls = host.api_tls.subscribe();
+    let budgets = host.budgets.clone();
 
-    let tls = watch::Sender::new(None);
-    let tls_rx = tls.subscribe();
-    let renewer = CertificateRenewer {
-        extra_names: port.names.clone(),
-        session: host.session.subscribe(),
-        tls,
-    };
+    let accept_loop = accept_connections(listener, tls, server, webhooks, budgets, closed.clone());
+    closed.run_until_cancelled(accept_loop).await;
+}
 
+fn new_server(host: &Host, router: Router, closed: CancellationToken) -> Server {
     let local_service = router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
@@ -64,24 +65,17 @@ pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()
 
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
     let authenticator =
-        ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
+        ClientAuthenticator { service, session: host.session.subscribe(), tls: host.api_tls.subscribe(), closed };
 
     // The server spawns its page rendering tasks on the current runtime, so enter the runtime for
     // browsers.
-    let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
-    let server = Server::new(ServerConfig {
+    let _runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
+    Server::new(ServerConfig {
         connection: local_client.into(),
         allowed_hosts: Vec::new(),
         deployer: Deployer::new(host.stack_helper.converter().clone()),
         authenticator: Some(Arc::new(authenticator)),
-    });
-    drop(runtime_guard);
-
-    let accept_loop = accept_connections(listener, tls_rx, server, webhooks, host.budgets.clone());
-    let serving = async { tokio::join!(renewer.run(), accept_loop) };
-    let cancel = host.cancel.clone();
-    tokio::spawn(async move { cancel.run_until_cancelled(serving).await });
-    Ok(())
+    })
 }
 
 /// Accepts browser connections once the managers have issued a certificate.
@@ -91,6 +85,7 @@ async fn accept_connections(
     server: Server,
     webhooks: Webhooks,
     budgets: Budgets,
+    closed: CancellationToken,
 ) {
     let limit =
         budgets.connection_limit("anonymous-http", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
@@ -124,7 +119,8 @@ async fn accept_connections(
             }
             drop(permit);
         });
-        tokio::spawn(evicted.run_until_cancelled_owned(connection));
+        let connection = evicted.run_until_cancelled_owned(connection);
+        tokio::spawn(closed.clone().run_until_cancelled_owned(connection));
     }
 }
 
@@ -140,6 +136,8 @@ struct ClientAuthenticator {
     service: Mutex<ClientService>,
     session: watch::Receiver<SessionState>,
     tls: watch::Receiver<Option<ApiTls>>,
+    /// Canceled when the port is closed. Terminals outlive their HTTP connections.
+    closed: CancellationToken,
 }
 
 impl Authenticator for ClientAuthenticator {
@@ -167,8 +165,10 @@ impl Authenticator for ClientAuthenticator {
         });
 
         let connection = Client::in_process(service).into();
-        Ok(User::for_client(client, connection)
-            .with_revocation(move || find_client(&session.borrow(), &digest).is_none()))
+        let closed = self.closed.clone();
+        let is_revoked =
+            move || closed.is_cancelled() || find_client(&session.borrow(), &digest).is_none();
+        Ok(User::for_client(client, connection).with_revocation(is_revoked))
     }
 }
 

@@ -14,6 +14,7 @@ mod leave;
 mod log_flags;
 mod rebalance;
 mod recover;
+mod remote_flags;
 mod set_managers;
 mod snapshot;
 mod support_bundle;

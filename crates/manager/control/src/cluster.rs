@@ -16,6 +16,7 @@ pub mod floating_addresses;
 pub mod join_token;
 pub mod keys;
 mod log_settings;
+mod remote_access;
 pub mod root_ca;
 mod rpc;
 
@@ -65,6 +66,7 @@ pub async fn update(
                 let mut spec = spec_to_store(spec, cluster.spec.as_ref())?;
                 spec.floating_addresses =
                     floating_addresses::canonicalize(tx.view(), &spec.floating_addresses)?;
+                remote_access::validate(tx.view(), &spec)?;
                 cluster.spec = Some(spec);
             }
 
@@ -85,7 +87,7 @@ pub async fn update(
         .await?;
 
     let after = context.store.view();
-    let mut warnings = Vec::new();
+    let mut warnings = remote_access::warnings(&before, &after);
     for check in context.write_checks.iter() {
         warnings.extend(check.cluster_warnings(&before, &after));
     }

@@ -394,6 +394,7 @@ pub(super) fn session_message(
     }
 
     let spec = cluster.and_then(|c| c.spec.as_ref());
+    let remote_access = spec.and_then(|spec| spec.remote_access.clone());
     Some(SessionMessage {
         session_id: session.id.clone(),
         node: Some(node.clone()),
@@ -407,6 +408,7 @@ pub(super) fn session_message(
         registry_caches: cluster.map(|c| c.registry_caches.clone()).unwrap_or_default(),
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
         log_export: spec.and_then(|spec| spec.log_export.clone()),
+        remote_access: remote_access.filter(|_| node.role() == NodeRole::Manager),
         trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),
     })
 }

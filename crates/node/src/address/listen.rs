@@ -1,4 +1,4 @@
-//! Binds the cluster port.
+//! Binds the cluster port and the ports of the remote access setting.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};

@@ -1,6 +1,6 @@
-//! Server certificate for the Docker API and metrics ports. The managers issue it for the names
-//! that clients use to reach this host. It is renewed before it expires, and immediately when the
-//! names or the root CA change. The private key is only kept in memory.
+//! Server certificate for the Docker API, web UI and metrics ports. The managers issue it for the
+//! names that clients use to reach this host. It is renewed before it expires, and immediately when
+//! the names or the root CA change. The private key is only kept in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -47,8 +47,10 @@ struct CertificateInputs {
 
 /// Obtains and renews the server certificate.
 pub struct CertificateRenewer {
-    /// Additional names from the command line.
-    pub extra_names: Vec<String>,
+    /// Whether the node's own configuration opens a port that needs the certificate.
+    pub has_configured_ports: bool,
+    /// Additional names from the node's own configuration.
+    pub configured_names: Vec<String>,
     pub session: watch::Receiver<SessionState>,
     pub tls: watch::Sender<Option<ApiTls>>,
 }
@@ -100,6 +102,11 @@ impl CertificateRenewer {
             return Ok(());
         };
 
+        let cluster_ports = message.remote_access.clone().unwrap_or_default().ports();
+        if !self.has_configured_ports && cluster_ports.is_empty() {
+            return Ok(());
+        }
+
         let inputs = CertificateInputs {
             names: self.subject_names(message),
             issuer: message.issuer.clone(),
@@ -129,7 +136,7 @@ impl CertificateRenewer {
         )?;
         self.tls.send_replace(Some(tls));
 
-        let missing = self.extra_names.iter().filter(|name| !response.names.contains(name));
+        let missing = self.configured_names.iter().filter(|name| !response.names.contains(name));
         for name in missing {
             tracing::warn!(
                 name,
@@ -147,7 +154,8 @@ impl CertificateRenewer {
         let addresses = interface_addrs().into_iter().map(|(_, address)| address.to_string());
         let candidates = hostname
             .chain(LOOPBACK_NAMES.map(str::to_owned))
-            .chain(self.extra_names.iter().cloned())
+            .chain(self.configured_names.iter().cloned())
+            .chain(message.remote_access.iter().flat_map(|settings| settings.names.clone()))
             .chain(addresses);
 
         let mut names: Vec<String> = Vec::new();

@@ -15,8 +15,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
+use crate::host::Host;
 use crate::server::callers;
 use crate::server::clients::AcceptedConnection;
 
@@ -33,6 +35,8 @@ const MAX_CONNECTIONS: usize = 448;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 128;
 /// Timeout for a client to authenticate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for requests to finish after the port was closed, including the request that closed it.
+const CLOSE_DELAY: Duration = Duration::from_secs(2);
 /// Content type of a TLS handshake record, the first byte of a TLS connection (RFC 8446, section
 /// 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
@@ -58,18 +62,20 @@ pub struct ClientPort {
     /// Receives `swarmctl` connections.
     grpc_connections: mpsc::Sender<AcceptedConnection>,
     budgets: Budgets,
+    closed: CancellationToken,
 }
 
 impl ClientPort {
-    /// Creates a port that accepts the clients listed in `session` and limits them to `access`.
+    /// Creates a port that limits the cluster's clients to `access`, and aborts their connections
+    /// after `closed` is canceled.
     pub fn new(
+        host: &Host,
         listener: TcpListener,
         access: Access,
-        tls: watch::Receiver<Option<ApiTls>>,
-        session: watch::Receiver<SessionState>,
         grpc_connections: mpsc::Sender<AcceptedConnection>,
-        budgets: &Budgets,
+        closed: CancellationToken,
     ) -> Self {
+        let budgets = &host.budgets;
         let handshakes =
             budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
         let connections =
@@ -78,12 +84,13 @@ impl ClientPort {
         Self {
             listener,
             access,
-            tls,
-            session,
+            tls: host.api_tls.subscribe(),
+            session: host.session.subscribe(),
             handshakes,
             connections,
             grpc_connections,
             budgets: budgets.clone(),
+            closed,
         }
     }
 
@@ -140,7 +147,7 @@ impl ClientPort {
         }
 
         let remote_addr = connection.connect_info().remote_addr;
-        let revoked = wait_revoked(self.session.clone(), client.clone());
+        let revoked = wait_revoked(self.session.clone(), client.clone(), self.closed.clone());
         let stream = connection.close_on(async move {
             // The permit is held until the connection closes.
             let _ = permit.activity.evicted.run_until_cancelled(revoked).await;
@@ -169,13 +176,21 @@ fn rejected(reason: &str) -> CaError {
     CaError::Handshake(reason.to_owned())
 }
 
-/// Waits until the client is removed, its certificate expires, or the node leaves the cluster.
-async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient) {
+/// Waits until the client is removed, its certificate expires, the node leaves the cluster, or the
+/// port has been closed.
+async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient, closed: CancellationToken) {
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
     let remaining =
         u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);
 
+    // The servers end their own connections, but not those that were upgraded for `exec`.
+    let drained = async {
+        closed.cancelled().await;
+        sleep(CLOSE_DELAY).await;
+    };
+
     tokio::select! {
+        () = drained => {}
         _ = session.wait_for(|session| find_client(session, &client.digest).is_none()) => {}
         () = sleep(Duration::from_nanos(remaining)) => {}
     }

@@ -179,6 +179,7 @@ fn cluster_spec(settings: &ClusterSpec) -> ClusterSpec {
         autolock: settings.autolock,
         http: settings.http.clone(),
         floating_addresses: settings.floating_addresses.clone(),
+        remote_access: settings.remote_access.clone(),
         default_log_driver: settings.default_log_driver.as_ref().map(spec::log_driver),
         ..ClusterSpec::default()
     }

@@ -10,11 +10,12 @@ use swarm_api::time::to_proto;
 use swarm_ca::new_csr;
 use swarm_client::config::context::{Context, TlsFiles};
 use swarm_client::config::private_file::{StagingDir, write_private_file};
-use swarm_client::endpoint::{DEFAULT_PORT, Endpoint, manager_endpoints};
+use swarm_client::endpoint::{Endpoint, manager_endpoints};
 use swarm_rpc::{CreateApiClientRequest, ListNodesRequest, RemoveApiClientRequest};
 
 use super::Role;
 use crate::client::{Client, call};
+use crate::commands::cluster::get_cluster;
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -52,7 +53,10 @@ impl CreateFlags {
         let destination = Destination::prepare(&self)?;
 
         let (hosts, is_listening) = match self.endpoint.as_slice() {
-            [] => manager_endpoints(&call!(client, list_nodes, ListNodesRequest::default())?.nodes),
+            [] => {
+                let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
+                manager_endpoints(&nodes, &get_cluster(client).await?.remote_access())
+            }
             endpoints => (endpoints.iter().map(Endpoint::to_string).collect(), true),
         };
 
@@ -85,10 +89,9 @@ impl CreateFlags {
         output::line(response.client.unwrap_or_default().id)?;
         output::diagnostic(hint);
         if !is_listening {
-            output::diagnostic(format_args!(
-                "No manager accepts remote clients yet. Start swarmd on a manager with \
-                 --docker-api-tcp 0.0.0.0:{DEFAULT_PORT}"
-            ));
+            output::diagnostic(
+                "No manager accepts remote clients yet. Run 'swarmctl update --remote-api on'.",
+            );
         }
         Ok(())
     }

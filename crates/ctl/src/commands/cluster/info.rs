@@ -7,7 +7,7 @@ use clap::Args;
 use futures::future::join;
 use swarm_api::size::format_binary;
 use swarm_api::{
-    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, Userns, docker_socket, userns,
+    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, RemoteAccess, Userns, docker_socket, userns,
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
@@ -120,6 +120,25 @@ fn to_json(
         .set("DefaultDockerSocket", cluster.map(default_docker_socket))
         .set("FloatingAddresses", cluster.map(|cluster| cluster.floating_addresses().to_vec()))
         .set("HTTPIngress", cluster.map(|cluster| http_json(&cluster.http_settings())))
+        .set("RemoteAccess", cluster.map(|cluster| remote_json(&cluster.remote_access())))
+}
+
+fn remote_json(settings: &RemoteAccess) -> Record {
+    Record::new()
+        .set("APIPort", settings.api_port)
+        .set("UIPort", settings.ui_port)
+        .set("Names", &settings.names)
+}
+
+fn remote_lines(settings: &RemoteAccess) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (label, port) in [("API", settings.api_port), ("UI", settings.ui_port)] {
+        if port != 0 {
+            lines.push(format!(" Remote {label} Port: {port}"));
+        }
+    }
+    lines.extend(settings.names.iter().map(|name| format!(" Remote Name: {name}")));
+    lines
 }
 
 fn http_json(settings: &HttpSettings) -> Record {
@@ -201,6 +220,7 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
             for address in cluster.floating_addresses() {
                 lines.push(format!(" Floating Address: {address}"));
             }
+            lines.extend(remote_lines(&cluster.remote_access()));
             lines.extend(http_lines(&cluster.http_settings()));
         }
 

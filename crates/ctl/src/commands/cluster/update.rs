@@ -13,6 +13,7 @@ use swarm_api::{
 use super::edit::update_cluster;
 use super::http_flags::HttpFlags;
 use super::log_flags::LogFlags;
+use super::remote_flags::RemoteAccessFlags;
 use super::unlock_key;
 use crate::client::Client;
 use crate::error::reject_unsupported;
@@ -122,6 +123,8 @@ pub struct SpecFlags {
     logs: LogFlags,
     #[command(flatten)]
     pub(super) http: HttpFlags,
+    #[command(flatten)]
+    remote: RemoteAccessFlags,
     #[arg(long, hide = true)]
     max_snapshots: Option<u64>,
     #[arg(long, hide = true)]
@@ -187,11 +190,13 @@ impl SpecFlags {
             || self.floating_addresses().is_some()
             || self.logs.has_changes()
             || self.http.has_changes()
+            || self.remote.has_changes()
     }
 
     fn apply_to_spec(&self, spec: &mut ClusterSpec) {
         self.logs.apply(spec);
         self.http.apply(spec);
+        self.remote.apply(spec);
 
         if let Some(addresses) = self.floating_addresses() {
             spec.floating_addresses = addresses.to_vec();

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeRole, PortConfig, Protocol, Service, port};
+use swarm_api::{Cluster, Node, NodeRole, PortConfig, Protocol, Service, port};
 use swarm_raft_store::View;
 
 use crate::daemon_port::daemon_port_purpose;
@@ -48,6 +48,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
     let data_path_port = view.cluster().map_or(0, |cluster| cluster.data_path_port);
     let managers: Vec<&Node> =
         view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
+    let remote_ports = view.cluster().map(Cluster::remote_access).unwrap_or_default().ports();
     for port in added {
         let number = port.published;
 
@@ -56,6 +57,11 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
             data_path_port != 0 && (data_path_port..=data_path_port + 1).contains(&number);
         if is_data_path && port.protocol() == Protocol::Udp {
             let message = format!("port {number}/udp cannot be published: overlay networks use it");
+            return Err(ApiError::Conflict(message));
+        }
+
+        if remote_ports.contains(&number) && port.protocol() == Protocol::Tcp {
+            let message = format!("port {number}/tcp cannot be published: remote access uses it");
             return Err(ApiError::Conflict(message));
         }
 

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
-use swarm_api::{Node, NodeRole, name};
+use swarm_api::{Cluster, Node, NodeRole, name};
 use swarm_raft_store::View;
 use swarm_rpc::{IssueApiCertificateRequest, IssueApiCertificateResponse};
 
@@ -56,15 +56,16 @@ fn is_name_allowed(view: &View, node: &Node, remote_ip: Option<IpAddr>, name: &s
         Some(address) => remote_ip.is_some_and(|remote_ip| remote_ip.to_canonical() == address),
         None => node.verified_hostname() == Some(name),
     };
+    let shared_names = view.cluster().map(Cluster::remote_access).unwrap_or_default().names;
     let mut managers = view.all::<Node>().filter(|other| other.role() == NodeRole::Manager);
-    is_verified && !managers.any(|manager| is_reachable_at(manager, name, address))
+    is_verified && !managers.any(|manager| is_reachable_at(manager, &shared_names, name, address))
 }
 
 /// Returns whether clients may use `name` to reach the manager. `address` is the parsed `name` if
-/// it is an IP address.
-fn is_reachable_at(manager: &Node, name: &str, address: Option<IpAddr>) -> bool {
+/// it is an IP address. `shared_names` are the names of all managers.
+fn is_reachable_at(manager: &Node, shared_names: &[String], name: &str, address: Option<IpAddr>) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
-    let mut names = configured.map(String::as_str).chain([manager.hostname()]);
+    let mut names = configured.chain(shared_names).map(String::as_str).chain([manager.hostname()]);
     match address {
         Some(address) => {
             manager.has_address(address)

@@ -152,12 +152,14 @@ pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<St
     };
 
     let nodes = call!(context.client, list_nodes, ListNodesRequest::default())?.nodes;
+    let cluster = call!(context.client, get_cluster, GetClusterRequest {})?.cluster;
+    let remote_access = cluster.unwrap_or_default().remote_access();
     let response = call!(context.client, create_api_client, request)?;
 
     let client_context = ClientContext {
         description: format!("Client {}", form.name),
         name: form.name,
-        hosts: manager_endpoints(&nodes).0,
+        hosts: manager_endpoints(&nodes, &remote_access).0,
         tls_files: Some(TlsFiles {
             ca: response.root_ca_pem,
             certificate: response.certificate_pem,
