@@ -69,6 +69,20 @@ fn first_tutorial_creates_and_removes_lab() {
 }
 
 #[test]
+#[ignore = "needs root, curl, flask, gunicorn, openssl, postgresql, psycopg2"]
+fn web_application_tutorial() {
+    let cluster = Cluster::unjoined(4);
+    let page = Page::open("docs/tutorials/web-application.md");
+    for dir in ["deploy", "tests"] {
+        symlink(workspace().join(dir), page.file(dir)).unwrap();
+    }
+
+    let output = page.run(&cluster);
+
+    page.assert_sample_output(&output);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn readme() {
     run("README.md", &demo::deploy_demo());
@@ -165,12 +179,7 @@ fn http_pages() {
 
     thread::scope(|scope| {
         scope.spawn(|| assert_contains(&run("docs/how-to/canary.md", &cluster), &["step 1/3"]));
-        scope.spawn(|| {
-            assert_contains(&run("docs/how-to/http-middleware.md", &cluster), &["error: 401"]);
-        });
-
-        let output = run("docs/tutorials/first-application.md", &cluster);
-        assert_contains(&output, &["site.test/\nHello", "site.test/\nWelcome"]);
+        assert_contains(&run("docs/how-to/http-middleware.md", &cluster), &["error: 401"]);
     });
 
     run("docs/how-to/traefik-labels.md", &cluster);

@@ -3,8 +3,9 @@
 #
 #   tests/images/postgres.sh OUT.tar
 #
-# As in the official image, POSTGRES_USER, POSTGRES_PASSWORD and POSTGRES_DB configure the user and
-# database that are created on first start. The arguments of `start` are passed to the server.
+# As in the official image, POSTGRES_USER, POSTGRES_PASSWORD or POSTGRES_PASSWORD_FILE, and POSTGRES_DB
+# configure the user and database that are created in PGDATA on first start. The arguments of `start`
+# are passed to the server.
 set -eu
 repository=$(cd "$(dirname "$0")/../.." && pwd)
 . "$repository/deploy/demo/archive.sh"
@@ -20,12 +21,13 @@ trap 'rm -rf "$work"' EXIT INT TERM
 busybox=$(find_busybox "$work") || exit 1
 root=$work/root
 mkdir -p "$root/bin" "$root/tmp" "$root/data" "$root/var/run/postgresql" "$root/usr/share/postgresql"
+mkdir -p "$root/var/lib/postgresql/data"
 install -m 0755 "$busybox" "$root/bin/busybox"
-for applet in sh cat sed; do ln -s busybox "$root/bin/$applet"; done
+for applet in sh cat mv rm sed; do ln -s busybox "$root/bin/$applet"; done
 base_etc "$root"
 echo 'postgres:x:999:999::/data:/bin/sh' >>"$root/etc/passwd"
 
-for binary in postgres initdb psql pg_amcheck; do
+for binary in postgres initdb psql pg_amcheck pg_basebackup pg_isready; do
     copy_binary / "${bin_dir#/}/$binary" "$root"
 done
 libraries=${bin_dir%/bin}/lib
@@ -38,16 +40,15 @@ cat >"$root/bin/start" <<'START'
 #!/bin/sh
 set -eu
 : "${POSTGRES_USER:=postgres}" "${POSTGRES_DB:=$POSTGRES_USER}"
-if [ ! -e /data/PG_VERSION ]; then
-    echo "$POSTGRES_PASSWORD" >/tmp/password
-    initdb -D /data -U "$POSTGRES_USER" --pwfile /tmp/password -A scram-sha-256 --no-sync
-    echo 'host all all all scram-sha-256' >>/data/pg_hba.conf
-    echo 'local all all trust' | cat - /data/pg_hba.conf >/tmp/hba
-    cat /tmp/hba >/data/pg_hba.conf
+if [ ! -e "$PGDATA/PG_VERSION" ]; then
+    echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" >/tmp/password
+    initdb -U "$POSTGRES_USER" --pwfile /tmp/password --auth-local trust --auth-host scram-sha-256 \
+        --wal-segsize 1 --no-sync
+    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
     [ "$POSTGRES_DB" = postgres ] ||
-        echo "CREATE DATABASE \"$POSTGRES_DB\"" | postgres --single -D /data postgres
+        echo "CREATE DATABASE \"$POSTGRES_DB\"" | postgres --single postgres
 fi
-exec postgres -D /data -h '*' -c fsync=off "$@"
+exec postgres -h '*' -c fsync=off "$@"
 START
 chmod 0755 "$root/bin/start"
 chmod 0700 "$root/data"
@@ -55,5 +56,6 @@ docker_archive "$root" "$out" postgres:test "{
   \"User\": \"postgres\",
   \"Cmd\": [\"start\"],
   \"ExposedPorts\": {\"5432/tcp\": {}},
-  \"Env\": [\"PATH=$bin_dir:/bin\"]
+  \"Env\": [\"PATH=$bin_dir:/bin\", \"PGDATA=/data\"],
+  \"StopSignal\": \"SIGINT\"
 }" --owner=999 --group=999

@@ -74,7 +74,8 @@ pub async fn serve(
     docker: ApiServer,
     webhooks: Webhooks,
 ) -> Result<JoinHandle<()>> {
-    let ports = Arc::new(Ports { host: host.clone(), router: Mutex::new(router), docker, webhooks });
+    let ports =
+        Arc::new(Ports { host: host.clone(), router: Mutex::new(router), docker, webhooks });
     let mut tasks = JoinSet::new();
 
     for (flag, purpose, address) in configured_ports(host) {

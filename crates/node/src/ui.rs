@@ -64,8 +64,12 @@ fn new_server(host: &Host, router: Router, closed: CancellationToken) -> Server 
     let local_client = Client::in_process(local_service);
 
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
-    let authenticator =
-        ClientAuthenticator { service, session: host.session.subscribe(), tls: host.api_tls.subscribe(), closed };
+    let authenticator = ClientAuthenticator {
+        service,
+        session: host.session.subscribe(),
+        tls: host.api_tls.subscribe(),
+        closed,
+    };
 
     // The server spawns its page rendering tasks on the current runtime, so enter the runtime for
     // browsers.

@@ -2,7 +2,7 @@
 //!
 //! The commands of a page are the lines of its `console` blocks that start with `$ `. They run in
 //! one shell, in a directory that has the page's files. Each must exit with status 0. The sample
-//! output on the page is not compared.
+//! output on the page is compared only if a test asks for it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -119,6 +119,34 @@ impl Page {
         assert_eq!(outcome.code, Some(0), "{}: a command failed", self.path);
         outcome.stdout
     }
+
+    /// Asserts that each command has printed the sample lines that follow it on the page. `…`
+    /// stands for any text, and the width of columns is ignored.
+    pub fn assert_sample_output(&self, output: &str) {
+        let mut sections = output.split("\n$ ").skip(1);
+        let mut printed = String::new();
+
+        for line in console_lines(&self.text) {
+            if line.starts_with("$ ") {
+                let section = sections.next().expect("each command should have run");
+                let (_command, text) = section.split_once('\n').unwrap_or_default();
+                printed = collapse_spaces(text);
+                continue;
+            }
+
+            let mut rest = printed.as_str();
+            for part in line.split('…').map(collapse_spaces) {
+                let Some((_, after)) = rest.split_once(&part) else {
+                    panic!("{}: expected {line:?} in {printed:?}", self.path);
+                };
+                rest = after;
+            }
+        }
+    }
+}
+
+fn collapse_spaces(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether a page has a command that a test can run.

@@ -32,6 +32,15 @@ fn every_tutorial_and_how_to_page_is_executed() {
     }
 }
 
+#[test]
+fn tutorial_shows_the_stack_file_that_it_deploys() {
+    let read = |path: &str| fs::read_to_string(workspace().join(path)).unwrap();
+    let file = read("deploy/notes/compose.yaml");
+    let (_comment, stack) = file.split_once('\n').unwrap();
+
+    assert!(read("docs/tutorials/web-application.md").contains(stack));
+}
+
 /// The introduction promises that every command with a prompt is tested.
 #[test]
 fn other_pages_have_no_prompts() {

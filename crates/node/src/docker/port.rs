@@ -178,7 +178,11 @@ fn rejected(reason: &str) -> CaError {
 
 /// Waits until the client is removed, its certificate expires, the node leaves the cluster, or the
 /// port has been closed.
-async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient, closed: CancellationToken) {
+async fn wait_revoked(
+    mut session: watch::Receiver<SessionState>,
+    client: ApiClient,
+    closed: CancellationToken,
+) {
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
     let remaining =
         u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);

@@ -7,7 +7,8 @@ use clap::Args;
 use futures::future::join;
 use swarm_api::size::format_binary;
 use swarm_api::{
-    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, RemoteAccess, Userns, docker_socket, userns,
+    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, RemoteAccess, Userns,
+    docker_socket, userns,
 };
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;

@@ -12,7 +12,8 @@ const MAX_NAMES: usize = 16;
 /// Rejects invalid names and ports, and ports that the cluster uses for something else.
 pub(super) fn validate(view: &View, spec: &ClusterSpec) -> Result<(), ApiError> {
     let Some(settings) = &spec.remote_access else { return Ok(()) };
-    validate_syntax(settings).map_err(|error| ApiError::Invalid(format!("remote access: {error}")))?;
+    validate_syntax(settings)
+        .map_err(|error| ApiError::Invalid(format!("remote access: {error}")))?;
 
     let http_ports = spec.http.clone().unwrap_or_default().ports();
     let stored_ports = enabled_ports(view);

@@ -63,7 +63,12 @@ fn is_name_allowed(view: &View, node: &Node, remote_ip: Option<IpAddr>, name: &s
 
 /// Returns whether clients may use `name` to reach the manager. `address` is the parsed `name` if
 /// it is an IP address. `shared_names` are the names of all managers.
-fn is_reachable_at(manager: &Node, shared_names: &[String], name: &str, address: Option<IpAddr>) -> bool {
+fn is_reachable_at(
+    manager: &Node,
+    shared_names: &[String],
+    name: &str,
+    address: Option<IpAddr>,
+) -> bool {
     let configured = manager.description.iter().flat_map(|d| &d.certificate_names);
     let mut names = configured.chain(shared_names).map(String::as_str).chain([manager.hostname()]);
     match address {
