@@ -340,6 +340,18 @@ fn browser_shows_rescheduling_logs_and_terminal() {
         .shell("m1", &format!("swarmctl service create -d --name logger {flags} {command}"))
         .ok();
     cluster.wait_running("m1", "logger", 3);
+
+    // A routed service with requests and a failed release, for the charts.
+    let shop = "swarmctl service create -q --init --name shop --route http://shop.test \
+                --limit-memory 64MB --constraint node.hostname==m1 \
+                --update-failure-action rollback busybox httpd -f -p 80 -h /etc";
+    cluster.shell("m1", shop).ok();
+    eventually("the route serves a request", || {
+        support::fetch(&cluster.address("m1"), 80, "shop.test/hosts")
+    });
+    let release = format!("sh -c 'echo \"{payload}\"; exit 3'");
+    cluster.ctl("m1", &["service", "update", "-d", "--args", &release, "shop"]).ok();
+
     let ui = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
     run_browser("live-views", &ui.login_link, &[], |action| {
         assert_eq!(action, "partition-w2");

@@ -6,6 +6,7 @@
 //! - [`cluster`]: `bench cluster`: start time, idle cost and diagnostics of fifty real daemons.
 //! - [`containers`]: standalone containers, through the Docker CLI.
 //! - [`failover`]: `bench failover`: the death of the leader's process, and the leader's idle cost.
+//! - [`history`]: `bench history`: a week of events and usage for 1,000 tasks.
 //! - [`http_proxy`]: `bench http-proxy`: the HTTP ingress, compared with other proxies.
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
 //! - [`memory`]: proportional memory usage of processes.
@@ -34,6 +35,7 @@ mod example;
 mod failover;
 mod fleet;
 mod flood;
+mod history;
 mod http_proxy;
 mod images;
 mod measure;
@@ -65,7 +67,7 @@ use system::{Swarmd, System};
 
 const USAGE: &str =
     "usage: cargo xtask bench [FLAG…] | containers|images [--peer SCRIPT] | store [NAME…] |
-       net [NAME…] | dns | logs | api | web-ui | volumes | gitops | scan |
+       net [NAME…] | dns | logs | api | web-ui | volumes | gitops | scan | history |
        scheduler [TASKS] | fleet [AGENTS] [TASKS] | scale [SERVICES] | transfer [MIB] |
        http-proxy [SECONDS] [CASE…] [PEER…] | canary [VERSIONS] | trust [DIRECTORY] |
        rolling [UPDATES] | flood [SECONDS] | node-add | http-rolling [UPDATES] | http-wake |
@@ -87,6 +89,7 @@ pub fn run(args: &[String]) -> Result<()> {
 
     match (command.as_str(), rest) {
         ("store", _) => store::run(rest),
+        ("history", []) => history::run(),
         ("net", _) => net::run(rest),
         ("http-proxy", _) => http_proxy::run(rest),
         ("transfer", _) => transfer::run(rest),

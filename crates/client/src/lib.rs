@@ -124,6 +124,7 @@ pub mod operation;
 pub mod rollout;
 pub mod ssh;
 pub mod stack;
+mod usage_history;
 pub mod volume;
 mod vulnerability;
 pub mod watch;
@@ -139,6 +140,7 @@ use parking_lot::Mutex;
 use swarm_rpc::audit_client::AuditClient;
 use swarm_rpc::control_client::ControlClient;
 use swarm_rpc::diagnostics_client::DiagnosticsClient;
+use swarm_rpc::history_client::HistoryClient;
 use swarm_rpc::images_client::ImagesClient;
 use swarm_rpc::logs_client::LogsClient;
 use swarm_rpc::node_control_client::NodeControlClient;
@@ -321,6 +323,11 @@ impl Client {
     /// Returns a client for the audit log.
     pub fn audit(&self) -> AuditClient<Transport> {
         AuditClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
+    }
+
+    /// Returns a client for the events, task failures and usage of the last seven days.
+    pub fn history(&self) -> HistoryClient<Transport> {
+        HistoryClient::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_SIZE)
     }
 
     /// Returns a client for the resource usage of nodes, services and tasks.

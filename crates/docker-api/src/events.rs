@@ -4,6 +4,7 @@
 //! - [`event`]: the event type and its Docker JSON format.
 //! - [`cluster`]: service, node, network, secret and config events (managers only).
 //! - [`managed_volume`]: events of managed volumes (managers only).
+//! - [`recorded`]: earlier cluster events, from the managers' history.
 //! - [`container`]: container events from the engine.
 //! - [`attachments`]: network connect and volume mount events.
 //! - [`volume`]: volume events from the engine.
@@ -13,7 +14,7 @@ mod cluster;
 mod container;
 mod event;
 mod managed_volume;
-mod stack_sync;
+pub mod recorded;
 mod volume;
 
 use std::collections::VecDeque;

@@ -13,6 +13,7 @@ use swarm_agent::images::fetch::Fetcher;
 use swarm_backup::{Backup, BackupReader, ProcessClient, RepositoryClient};
 use swarm_ca::Credentials;
 use swarm_gitops::{Gitops, Syncer};
+use swarm_history::History;
 use swarm_ingress::{Ingress, RemoteAcmeServer};
 use swarm_manager::Manager;
 use swarm_manager::feature::{Environment, Feature};
@@ -35,6 +36,7 @@ pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>
         Box::new(Registry::new(env, systems.registries)),
         Box::new(Gitops::new(systems.syncer)),
         Box::new(Notifications::new(systems.webhooks)),
+        Box::new(History::new(env)),
     ]
 }
 

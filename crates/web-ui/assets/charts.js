@@ -37,7 +37,8 @@
     if (!point) return;
     const { start, end, values } = plot.dataset;
     const time = new Date((Number(start) + point.x * (end - start)) * 1000);
-    const text = `${values.split("|")[index]} at ${time.toLocaleTimeString([], { hour12: false })}`;
+    const day = end - start >= 24 * 3600 ? `${time.toLocaleDateString([], { weekday: "short" })} ` : "";
+    const text = `${values.split("|")[index]} at ${day}${time.toLocaleTimeString([], { hour12: false })}`;
     plot.ariaValueNow = index;
     plot.ariaValueText = tooltip.textContent = text;
     tooltip.hidden = marker.hidden = false;

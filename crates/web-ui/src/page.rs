@@ -108,9 +108,15 @@ pub fn list_filter() -> Markup {
 pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) -> Markup {
     match view {
         View::Map | View::Services | View::Nodes | View::Volumes => html! {},
-        View::Events if !permissions.is_admin() => html! {},
         View::Events => html! {
-            section.panel { h2 { "Audit log" } div data-load="/panel/audit" data-interval="2" {} }
+            (failure_panel("/panel/failures"))
+            section.panel { h2 { "Changes" } div data-load="/panel/events" data-interval="10" {} }
+            @if permissions.is_admin() {
+                section.panel {
+                    h2 { "Audit log" }
+                    div data-load="/panel/audit" data-interval="2" {}
+                }
+            }
         },
         View::Stack(name) => html! {
             div data-load={ "/panel/routes/stack/" (name) } data-interval="5" {}
@@ -128,6 +134,7 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
             }
             (log_panel(&format!("/log?service={name}")))
             (usage_panel(&format!("service={name}")))
+            (failure_panel(&format!("/panel/failures?service={name}")))
             section.panel {
                 h2 { "Versions" }
                 div data-load={ "/panel/versions/" (name) } data-after-change {}
@@ -145,6 +152,12 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
 
 fn may_open_shell(task: &Task, permissions: &Permissions) -> bool {
     permissions.may_control_task(task.service_annotations.as_ref(), task.spec.as_deref())
+}
+
+fn failure_panel(url: &str) -> Markup {
+    html! {
+        section.panel #failures { h2 { "Failures" } div data-load=(url) data-interval="10" {} }
+    }
 }
 
 fn usage_panel(query: &str) -> Markup {

@@ -179,6 +179,8 @@ impl Server {
             .route("/service/{name}/{action}", post(run_service_action))
             .route("/node/{id}/{action}", post(run_node_action))
             .route("/panel/audit", get(panel_audit))
+            .route("/panel/events", get(panel_events))
+            .route("/panel/failures", get(panel_failures))
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
             .route("/panel/settings/{name}", get(panel_settings))
@@ -388,13 +390,25 @@ async fn panel_audit(Extension(user): Extension<User>) -> Result<Html<String>, H
     Ok(fragment_response(panel::audit(&user.connection.client()).await?))
 }
 
+async fn panel_events(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {
+    Ok(fragment_response(panel::history::events(&user.connection.client()).await?))
+}
+
+async fn panel_failures(
+    Extension(user): Extension<User>,
+    Query(query): Query<panel::history::FailureQuery>,
+) -> Result<Html<String>, HttpError> {
+    Ok(fragment_response(panel::history::failures(&user.connection.client(), query).await?))
+}
+
 async fn panel_usage(
     State(server): State<Server>,
     Extension(user): Extension<User>,
-    Query(query): Query<panel::UsageQuery>,
+    Query(query): Query<panel::usage::UsageQuery>,
 ) -> Result<Html<String>, HttpError> {
     let response =
-        panel::usage(&user.connection.client(), server.0.live_views.cache(), &query).await?;
+        panel::usage::render(&user.connection.client(), server.0.live_views.cache(), &query)
+            .await?;
     Ok(fragment_response(response))
 }
 

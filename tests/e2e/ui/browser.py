@@ -110,6 +110,27 @@ def test_live_views(page, address):
     expect(page.locator(".x-axis").first).to_contain_text("10 min")
     page.get_by_role("slider", name="Memory over time").first.press("Home")
     expect(page.get_by_role("tooltip")).to_have_text(re.compile(r"B at \d+:\d+"))
+    check_service_history(page)
+
+
+def check_service_history(page):
+    """Checks the charts and failures of a routed service whose second version was rolled back."""
+    page.get_by_role("link", name="Services", exact=True).click()
+    page.get_by_role("link", name="shop", exact=True).first.click()
+    expect(page.locator("#failures pre").first).to_have_text(XSS_PAYLOAD)
+    expect(page.locator("[data-load^='/panel/versions'] pre")).to_have_text(XSS_PAYLOAD)
+
+    def chart(title):
+        return page.locator(".chart", has=page.get_by_role("slider", name=f"{title} over time"))
+
+    page.get_by_label("Time range").select_option("7d")
+    expect(page.locator(".x-axis").first).to_contain_text("7 d")
+    expect(chart("Requests")).to_contain_text(re.compile(r"peak [\d.]*[1-9][\d.]*/s"))
+    expect(chart("Errors")).to_contain_text("peak")
+    expect(chart("Latency (p95)")).to_contain_text(re.compile(r"peak [\d.]+ m?s"))
+    expect(chart("Memory per task")).to_contain_text(re.compile(r"B of 67\.1\d* MB"))
+    expect(chart("Restarts").locator(".marks .failed")).to_have_count(1)
+    check_accessibility(page)
 
 
 def preview_changes(page, file):

@@ -37,7 +37,7 @@ pub async fn serve(socket: PathBuf, replica: Replica, leader_state: watch::Recei
     Server::builder()
         .add_routes(control_routes(control))
         .add_service(WatchServer::new(WatchService::new(store, managers)))
-        .add_service(UsageServer::new(UsageService { leader_state, clock: Clock::system() }))
+        .add_service(UsageServer::new(UsageService { leader_state }))
         .serve_with_incoming(connections)
         .await
         .unwrap();

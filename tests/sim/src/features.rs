@@ -11,6 +11,7 @@ use swarm_ca::Caller;
 use swarm_client::Client;
 use swarm_control::{Control, ControlContext};
 use swarm_gitops::{Gitops, Syncer};
+use swarm_history::History;
 use swarm_ingress::Ingress;
 use swarm_manager::feature::{Environment, Feature, Features};
 use swarm_manager::simulation::feature_routes;
@@ -57,6 +58,7 @@ pub fn register(
         Box::new(Registry::new(&env, external.clone()).with_storage(external.clone())),
         Box::new(Gitops::new(syncer)),
         Box::new(Notifications::new(external)),
+        Box::new(History::in_memory(&env)),
     ];
 
     let managers = Managers::Replicated(replica.clone());

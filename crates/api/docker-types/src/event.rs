@@ -1,5 +1,8 @@
 //! Messages of `GET /events`.
 
+pub mod cluster;
+mod stack_sync;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

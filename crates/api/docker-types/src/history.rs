@@ -21,10 +21,14 @@ pub struct Version<'a> {
     pub changed: Vec<String>,
 }
 
+/// Returns the number of the version that the service has now.
+pub fn current_version(service: &Service) -> u64 {
+    service.history.last().map_or(1, |revision| revision.number + 1)
+}
+
 /// Returns all retained versions, newest first.
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
-    let current_number = service.history.last().map_or(1, |revision| revision.number + 1);
-    let current = (current_number, service.spec.as_ref(), None, &service.author);
+    let current = (current_version(service), service.spec.as_ref(), None, &service.author);
     let earlier = service.history.iter().map(|revision| {
         (revision.number, revision.spec.as_ref(), revision.replaced_at, &revision.author)
     });

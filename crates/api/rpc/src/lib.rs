@@ -11,7 +11,9 @@ mod redact;
 mod shared_changes;
 
 pub mod audit;
+pub mod history;
 pub mod impersonation;
+pub mod log_tail;
 pub mod replica_read;
 pub mod request_id;
 pub mod schema;

@@ -99,8 +99,8 @@ impl EventsFlags {
         {
             let time = rfc3339(Some(&swarm_api::time::from_nanos(complete_since)));
             output::diagnostic(format_args!(
-                "warning: events before {time} are missing: a node keeps only its most recent \
-                 events, and none from before its start"
+                "warning: events before {time} are missing: managers keep the events of cluster \
+                 objects for up to seven days, and a node only its most recent other events"
             ));
         }
 

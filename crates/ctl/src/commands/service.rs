@@ -1,6 +1,7 @@
 //! `swarmctl service`: manages services.
 
 mod create;
+mod failures;
 mod flags;
 mod history;
 pub mod image;
@@ -34,6 +35,8 @@ pub use ls::{FILTERS, print as list};
 pub enum ServiceCommand {
     /// Create a service
     Create(Box<create::CreateFlags>),
+    /// Show the task failures of the last seven days, with their last log lines
+    Failures(failures::FailuresFlags),
     /// Show the version history of a service
     History(history::HistoryFlags),
     /// Show details of services
@@ -69,6 +72,7 @@ impl ServiceCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
+            Self::Failures(flags) => flags.run(client).await,
             Self::History(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,

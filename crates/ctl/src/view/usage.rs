@@ -5,11 +5,13 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::size::{format_binary, format_decimal};
-use swarm_api::time::{to_nanos, to_proto, unix_nanos};
-use swarm_rpc::{GetUsageRequest, GetUsageResponse, UsageSample, UsageSeries};
+use swarm_api::time::{to_nanos, unix_nanos};
+use swarm_docker_types::time::rfc3339;
+use swarm_rpc::{GetUsageRequest, GetUsageResponse, HistorySeries, UsageSample, UsageSeries};
 
 use crate::client::Client;
 use crate::input::time::parse_since;
+use crate::output;
 use crate::output::listing::ListFlags;
 use crate::output::record::Record;
 
@@ -17,8 +19,6 @@ use crate::output::record::Record;
 const SPARKLINE_WIDTH: usize = 24;
 /// Sparkline characters, from lowest to highest.
 const SPARKLINE_BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// Longest interval, in seconds, that the managers aggregate into one sample.
-const MAX_SAMPLE_INTERVAL_SECS: i64 = 600;
 /// Age in seconds at which a sample is no longer current. Nodes sample every five seconds.
 const MAX_SAMPLE_AGE_SECS: i64 = 30;
 /// Placeholder for a missing value.
@@ -28,8 +28,7 @@ const UNKNOWN: &str = "--";
 #[derive(Args, Debug)]
 pub struct UsageFlags {
     /// Also show the mean, maximum and trend since a timestamp (e.g., 2026-01-02T15:04:05Z) or
-    /// relative time (e.g., 3h). History is retained for one day and is reset when the leader
-    /// changes
+    /// relative time (e.g., 3h). History is retained for seven days
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     #[command(flatten)]
@@ -39,6 +38,8 @@ pub struct UsageFlags {
 /// Usage samples and the requested time range.
 pub struct Usage {
     pub data: GetUsageResponse,
+    /// Earlier samples of the requested nodes or services.
+    history: Vec<HistorySeries>,
     /// Start of the range as a Unix timestamp in seconds.
     start_secs: Option<i64>,
     /// End of the range as a Unix timestamp in seconds.
@@ -51,32 +52,35 @@ impl UsageFlags {
         self.since.is_some()
     }
 
-    /// Fetches usage samples from the managers.
-    pub async fn fetch(&self, client: &Client) -> Result<Usage> {
+    /// Fetches the current usage, and the history of the nodes or services with `ids`.
+    pub async fn fetch(&self, client: &Client, ids: &[String]) -> Result<Usage> {
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
 
-        let window = since.map(|since| {
-            let nanos = unix_nanos(now).saturating_sub(to_nanos(&since));
-            std::time::Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
-        });
-        let request = GetUsageRequest { window: window.map(to_proto), include_tasks: false };
-        let data = match client.usage().get_usage(request).await {
+        let data = match client.usage().get_usage(GetUsageRequest::default()).await {
             Ok(response) => response.into_inner(),
             Err(status) => return Err(client.status_to_error(status).await),
         };
 
-        // End the range at the newest sample, so that it follows the leader's clock instead of the
-        // local one.
+        // The range follows the leader's clock instead of the local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let end_secs = samples.map(timestamp_secs).max().unwrap_or(0);
-        let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));
+        let Some(since) = since else {
+            return Ok(Usage { data, history: Vec::new(), start_secs: None, end_secs });
+        };
 
-        Ok(Usage {
-            data,
-            start_secs: window.map(|window| end_secs.saturating_sub(window)),
-            end_secs,
-        })
+        let nanos = unix_nanos(now).saturating_sub(to_nanos(&since));
+        let window = std::time::Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
+        let history = client.usage_history(ids, window).await;
+        let history = history.map_err(|error| client.convert_error(error))?;
+
+        let end_secs = history.now.map_or(end_secs, |now| now.seconds);
+        let start_secs = end_secs - i64::try_from(window.as_secs()).unwrap_or(0);
+        if history.complete_since.is_some_and(|complete| complete.seconds > start_secs + 1) {
+            let time = rfc3339(history.complete_since.as_ref());
+            output::diagnostic(format_args!("warning: the history starts at {time}"));
+        }
+        Ok(Usage { data, history: history.series, start_secs: Some(start_secs), end_secs })
     }
 }
 
@@ -102,9 +106,20 @@ impl Usage {
         };
         let Some(start_secs) = self.start_secs else { return cells };
 
+        let history = self.history.iter().find(|series| series.id == id);
+        let history = history.map(|series| series.samples.as_slice()).unwrap_or_default();
+        let mut intervals = Vec::new();
+        for sample in history {
+            if let Some(usage) = sample.usage {
+                let usage = UsageSample { timestamp: sample.timestamp, ..usage };
+                intervals.push((usage, i64::from(sample.interval_seconds)));
+            }
+        }
+        intervals.extend(samples.iter().map(|sample| (*sample, 0)));
+
         let range = (start_secs, self.end_secs);
-        let cpus = Trend::from_samples(samples, |sample| sample.nano_cpus, range);
-        let memory = Trend::from_samples(samples, |sample| sample.memory_bytes, range);
+        let cpus = Trend::from_samples(&intervals, |sample| sample.nano_cpus, range);
+        let memory = Trend::from_samples(&intervals, |sample| sample.memory_bytes, range);
         cells
             .set("CPUMeanMax", cpus.mean_and_max(format_cpu_percent))
             .set("CPUTrend", cpus.sparkline())
@@ -138,14 +153,19 @@ struct Trend {
 }
 
 impl Trend {
+    /// Each sample has the length of its interval in seconds.
     fn from_samples(
-        samples: &[UsageSample],
+        samples: &[(UsageSample, i64)],
         metric: fn(&UsageSample) -> u64,
         range: (i64, i64),
     ) -> Self {
         let points: Vec<Point> = samples
             .iter()
-            .map(|sample| Point { secs: timestamp_secs(sample), value: metric(sample) as f64 })
+            .map(|(sample, interval_secs)| Point {
+                secs: timestamp_secs(sample),
+                interval_secs: *interval_secs,
+                value: metric(sample) as f64,
+            })
             .collect();
 
         let mut buckets = Vec::new();
@@ -186,9 +206,10 @@ impl Trend {
     }
 }
 
-/// The value of a metric at a Unix time.
+/// The value of a metric during the interval that ends at a Unix time.
 struct Point {
     secs: i64,
+    interval_secs: i64,
     value: f64,
 }
 
@@ -211,9 +232,9 @@ fn bucket_value(points: &[Point], start: i64, end: i64) -> Option<f64> {
     }
 
     // An aggregated sample can span several buckets, so an empty bucket takes the next value if
-    // that is near enough.
+    // its interval covers the bucket.
     let next = points.iter().find(|point| point.secs > end)?;
-    (next.secs - end < MAX_SAMPLE_INTERVAL_SECS).then_some(next.value)
+    (next.secs - end < next.interval_secs).then_some(next.value)
 }
 
 fn mean(values: &[f64]) -> Option<f64> {
@@ -241,8 +262,17 @@ mod tests {
 
     /// Returns the cells for a service with `samples` at time `until`.
     fn cells(samples: Vec<UsageSample>, start_secs: Option<i64>, end_secs: i64) -> Record {
-        let all = [UsageSeries { id: "web".into(), samples }];
-        Usage { data: GetUsageResponse::default(), start_secs, end_secs }.cells(&all, "web")
+        let current = samples.last().copied().into_iter().collect();
+        let all = [UsageSeries { id: "web".into(), samples: current }];
+        let earlier = samples.iter().rev().skip(1).rev().map(|usage| swarm_rpc::HistorySample {
+            timestamp: usage.timestamp,
+            interval_seconds: if timestamp_secs(usage) <= 3000 { 600 } else { 60 },
+            usage: Some(*usage),
+            ..Default::default()
+        });
+        let history = vec![HistorySeries { id: "web".into(), samples: earlier.collect() }];
+        Usage { data: GetUsageResponse::default(), history, start_secs, end_secs }
+            .cells(&all, "web")
     }
 
     #[test]

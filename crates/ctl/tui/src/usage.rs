@@ -48,7 +48,7 @@ pub fn poll(
             sleep(delay).await;
 
             let include_tasks = has_all_tasks.get() == Some(true);
-            let request = GetUsageRequest { window: None, include_tasks };
+            let request = GetUsageRequest { include_tasks };
             let response =
                 timeout(POLL_INTERVAL, connection.client().usage().get_usage(request)).await;
             let usage = match response {

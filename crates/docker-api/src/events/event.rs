@@ -119,14 +119,6 @@ impl Event {
         self
     }
 
-    /// Adds `KEY.old` and `KEY.new` attributes if the values differ.
-    pub fn with_change<T: PartialEq + ToString>(self, key: &str, old: T, new: T) -> Self {
-        if old == new {
-            return self;
-        }
-        self.with(&format!("{key}.old"), old.to_string()).with(&format!("{key}.new"), new)
-    }
-
     /// Converts the event to Docker's JSON format. Container and image events also include the
     /// legacy `status`, `id` and `from` fields for older clients.
     pub fn to_message(&self) -> EventMessage {
@@ -165,12 +157,11 @@ mod tests {
     fn serializes_to_docker_format() {
         let event = Event::new("container", "die", "c1", Scope::Local, 1_500_000_000)
             .with("image", "busybox")
-            .with_change("replicas", 1, 2)
-            .with_change("state", "ready", "ready");
+            .with("exitCode", 1);
         let expected = json!({
             "status": "die", "id": "c1", "from": "busybox", "Type": "container", "Action": "die",
             "Actor": { "ID": "c1", "Attributes": {
-                "image": "busybox", "replicas.old": "1", "replicas.new": "2",
+                "image": "busybox", "exitCode": "1",
             }},
             "scope": "local", "time": 1, "timeNano": 1_500_000_000,
         });

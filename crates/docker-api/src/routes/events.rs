@@ -11,6 +11,7 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, future, stream};
 use swarm_api::time::unix_nanos;
+use swarm_docker_types::event::cluster::KINDS;
 use swarm_reference::strip_tag;
 use swarm_spec::filter::FilterSet;
 use tokio::sync::broadcast::Receiver;
@@ -18,7 +19,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
-use crate::events::Event;
+use crate::events::{Event, recorded};
 use crate::list::json_line;
 use crate::query::Query;
 use crate::redact;
@@ -74,7 +75,18 @@ pub async fn events(
     }
 
     let (mut past, receiver) = api.events().subscribe();
-    let complete_since = api.events().complete_since();
+    let mut complete_since = api.events().complete_since();
+    if let Some(since) = since
+        && since < complete_since
+    {
+        let end = until.map_or(complete_since, |until| until.min(complete_since));
+        if let Some(recorded_since) = recorded::merge(api.client(), &mut past, since, end).await
+            && selects_only_recorded(&filters)
+        {
+            complete_since = complete_since.min(recorded_since);
+        }
+    }
+
     match (since, until) {
         (Some(since), _) => past.retain(|event| event.time_nano >= since),
         (None, Some(_)) => {}
@@ -112,6 +124,14 @@ pub async fn events(
     });
     let history = [(swarm_docker_types::event::COMPLETE_SINCE_HEADER, complete_since.to_string())];
     Ok(([(CONTENT_TYPE, content_type)], history, api.stream_body(lines)).into_response())
+}
+
+/// Returns whether the history of the managers has all types of events that the filters select.
+/// Networks have local events too.
+fn selects_only_recorded(filters: &FilterSet) -> bool {
+    let kinds = filters.values("type");
+    !kinds.is_empty()
+        && kinds.iter().all(|kind| kind != "network" && KINDS.contains(&kind.as_str()))
 }
 
 /// Returns the first format in the `Accept` header that the version has.

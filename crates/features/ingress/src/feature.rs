@@ -54,7 +54,7 @@ impl Feature for Ingress {
     }
 
     fn add_leader_controllers(&self, _: &Core, term: &Term, controllers: &mut Controllers) {
-        let Term { store, clock, dispatcher } = term;
+        let Term { store, clock, dispatcher, .. } = term;
 
         controllers.add(CertificateInventory { store: store.clone(), clock: clock.clone() });
         controllers.add(AcmeController {

@@ -142,6 +142,13 @@ impl TrafficRecords {
         rates
     }
 
+    /// Returns the requests that were reported since the previous call, by service ID.
+    pub fn take_counts(&self) -> BTreeMap<IdBuf<Service>, TrafficCounts> {
+        let mut records = self.0.lock();
+        let services = records.services.iter_mut();
+        services.map(|(id, record)| (id.clone(), std::mem::take(&mut record.counts))).collect()
+    }
+
     /// Returns whether every proxy has reported throughout the period over which [`Self::rates`]
     /// are averaged.
     pub fn has_all_rates(&self, view: &View) -> bool {

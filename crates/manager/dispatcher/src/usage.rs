@@ -1,8 +1,5 @@
-//! Resource usage of nodes, services and tasks, reported with heartbeats. The data is held only in
-//! the leader's memory: a new leader has current values within seconds, but no history from before
-//! its election.
-
-mod history;
+//! Current resource usage of nodes, services and tasks, reported with heartbeats. The data is held
+//! only in the leader's memory, and a new leader has it within seconds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::time::{UnixTime, to_std};
+use swarm_api::time::UnixTime;
 use swarm_api::{Node, Service, Task};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -18,17 +15,12 @@ use swarm_raft_store::{Change, Store, View};
 use swarm_rpc::{GetUsageRequest, GetUsageResponse, TaskUsage, UsageSample, UsageSeries};
 use tokio::time::Instant;
 
-use self::history::History;
-
 /// Sampling interval, unless the cluster has too many tasks.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum rate of task samples at the leader. Above 100,000 tasks, nodes sample less often.
 const MAX_SAMPLES_PER_SECOND: u32 = 20_000;
 /// Number of sampling intervals after which a node's report expires.
 const EXPIRY_INTERVALS: u32 = 3;
-/// Maximum number of node histories. The same limit applies to service histories. A history takes
-/// 13 KB, and any further objects have only current values.
-const MAX_HISTORIES: usize = 5_000;
 
 /// Returns the sampling interval for nodes.
 pub fn sample_interval(view: &View) -> Duration {
@@ -47,8 +39,6 @@ struct Records {
     reports: HashMap<IdBuf<Node>, Arc<NodeReport>>,
     /// Total usage of each service's tasks.
     services: BTreeMap<IdBuf<Service>, UsageSample>,
-    node_histories: Histories<Node>,
-    service_histories: Histories<Service>,
 }
 
 #[derive(Debug)]
@@ -103,33 +93,20 @@ impl UsageRecords {
         cpu_by_task
     }
 
-    /// Appends the current usage to the histories and drops expired reports and deleted objects.
-    fn update_histories(&self, view: &View, now: UnixTime) {
+    /// Sums the usage by service, and drops expired reports and those of removed nodes.
+    fn aggregate(&self, view: &View, now: UnixTime) {
         let mut records = self.0.lock();
-        let Records { reports, services, node_histories, service_histories } = &mut *records;
+        let Records { reports, services } = &mut *records;
 
         let instant = Instant::now();
         reports.retain(|id, report| report.expires_at > instant && view.get::<Node>(id).is_some());
         *services = sum_by_service(reports.values().map(Arc::as_ref), now);
-
-        node_histories.retain(|id, _| view.get::<Node>(id).is_some());
-        service_histories.retain(|id, _| view.get::<Service>(id).is_some());
-        for (id, report) in reports {
-            push_to_history(node_histories, id, &report.node_usage);
-        }
-        for (id, sum) in services {
-            push_to_history(service_histories, id, sum);
-        }
     }
 
-    /// Builds the response to `request` at time `now`.
-    pub fn query(&self, request: &GetUsageRequest, now: UnixTime) -> GetUsageResponse {
+    /// Builds the response to `request`.
+    pub fn query(&self, request: &GetUsageRequest) -> GetUsageResponse {
         // Heartbeats need this lock, so the response is built from a snapshot.
         let records = self.0.lock().clone();
-        let window = request.window.as_ref().map(to_std);
-        let from = window.map(|window| now - Duration::from_secs(window.as_secs()));
-        let nodes =
-            records.reports.iter().map(|(id, report)| (id.clone(), report.node_usage)).collect();
 
         let mut tasks = Vec::new();
         if request.include_tasks {
@@ -145,8 +122,8 @@ impl UsageRecords {
         }
 
         GetUsageResponse {
-            nodes: series(&nodes, &records.node_histories, from),
-            services: series(&records.services, &records.service_histories, from),
+            nodes: series(self.node_usage()),
+            services: series(records.services),
             tasks,
             ..GetUsageResponse::default()
         }
@@ -156,15 +133,22 @@ impl UsageRecords {
     pub fn service_usage(&self) -> BTreeMap<IdBuf<Service>, UsageSample> {
         self.0.lock().services.clone()
     }
-}
 
-type Histories<T> = BTreeMap<IdBuf<T>, Arc<History>>;
+    /// Returns the current usage by node ID.
+    pub fn node_usage(&self) -> BTreeMap<IdBuf<Node>, UsageSample> {
+        self.0.lock().reports.iter().map(|(id, report)| (id.clone(), report.node_usage)).collect()
+    }
 
-fn push_to_history<T>(histories: &mut Histories<T>, id: &Id<T>, sample: &UsageSample) {
-    if let Some(history) = histories.get_mut(id) {
-        Arc::make_mut(history).push(sample);
-    } else if histories.len() < MAX_HISTORIES {
-        Arc::make_mut(histories.entry(id.to_owned()).or_default()).push(sample);
+    /// Returns the highest memory usage of a single task in bytes, by service ID.
+    pub fn max_task_memory(&self) -> BTreeMap<IdBuf<Service>, u64> {
+        let reports: Vec<_> = self.0.lock().reports.values().cloned().collect();
+
+        let mut maximums: HashMap<&Id<Service>, u64> = HashMap::new();
+        for (service, usage) in reports.iter().flat_map(|report| report.tasks.values()) {
+            let maximum = maximums.entry(service).or_default();
+            *maximum = usage.memory_bytes.max(*maximum);
+        }
+        maximums.into_iter().map(|(id, bytes)| (id.to_owned(), bytes)).collect()
     }
 }
 
@@ -197,44 +181,21 @@ fn sum_by_service<'a>(
     sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
 
-/// Returns one series per object, with its samples since `from`. The series has only the newest
-/// sample if `from` is `None`, or if the object has no history in that period.
-fn series<T>(
-    newest: &BTreeMap<IdBuf<T>, UsageSample>,
-    histories: &Histories<T>,
-    from: Option<UnixTime>,
-) -> Vec<UsageSeries> {
-    let Some(from) = from else {
-        return newest
-            .iter()
-            .map(|(id, sample)| UsageSeries { id: id.to_string(), samples: vec![*sample] })
-            .collect();
-    };
-
-    let ids: BTreeSet<&IdBuf<T>> = newest.keys().chain(histories.keys()).collect();
-    let mut series = Vec::new();
-    for id in ids {
-        let mut samples = histories.get(id).map(|history| history.since(from)).unwrap_or_default();
-        if samples.is_empty() {
-            samples.extend(newest.get(id));
-        }
-        if !samples.is_empty() {
-            series.push(UsageSeries { id: id.to_string(), samples });
-        }
-    }
-    series
+fn series<T>(samples: BTreeMap<IdBuf<T>, UsageSample>) -> Vec<UsageSeries> {
+    let samples = samples.into_iter();
+    samples.map(|(id, sample)| UsageSeries { id: id.into(), samples: vec![sample] }).collect()
 }
 
-/// Adds the current usage to the histories periodically.
-pub struct UsageRecorder {
+/// Sums the usage of each service periodically.
+pub struct UsageAggregator {
     pub records: UsageRecords,
     pub store: Store,
     pub clock: Clock,
 }
 
-impl Controller for UsageRecorder {
+impl Controller for UsageAggregator {
     type Input = ();
-    const NAME: &'static str = "usage-history";
+    const NAME: &'static str = "usage-totals";
 
     fn is_relevant(_: &Change) -> bool {
         false
@@ -249,7 +210,7 @@ impl Controller for UsageRecorder {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        self.records.update_histories(&self.store.view(), self.clock.now());
+        self.records.aggregate(&self.store.view(), self.clock.now());
         Ok(Next::after(MIN_SAMPLE_INTERVAL))
     }
 }
@@ -257,7 +218,6 @@ impl Controller for UsageRecorder {
 #[cfg(test)]
 mod tests {
     use futures::executor::block_on;
-    use swarm_api::time::to_proto;
     use swarm_raft_store::StoreError;
 
     use super::*;
@@ -287,9 +247,8 @@ mod tests {
         TaskUsage { task_id: id.into(), nano_cpus, memory_bytes: 10, ..TaskUsage::default() }
     }
 
-    fn query(records: &UsageRecords, window: Option<u64>, now: UnixTime) -> GetUsageResponse {
-        let window = window.map(|seconds| to_proto(Duration::from_secs(seconds)));
-        records.query(&GetUsageRequest { window, include_tasks: true }, now)
+    fn query(records: &UsageRecords) -> GetUsageResponse {
+        records.query(&GetUsageRequest { include_tasks: true })
     }
 
     #[tokio::test(start_paused = true)]
@@ -304,8 +263,9 @@ mod tests {
             task_usage("unknown", 100),
         ];
         records.add_report(&view, Id::new("n"), at(1), node, tasks);
-        records.update_histories(&view, at(2));
-        let response = query(&records, None, at(2));
+        records.aggregate(&view, at(2));
+        let response = query(&records);
+        assert_eq!(records.max_task_memory(), BTreeMap::from([(IdBuf::new("web"), 10)]));
         assert_eq!(response.services[0].samples[0].nano_cpus, 7);
         assert_eq!(response.services[0].samples[0].memory_bytes, 20);
         assert_eq!((response.nodes[0].samples[0].nano_cpus, response.tasks.len()), (9, 2));
@@ -318,10 +278,8 @@ mod tests {
 
         tokio::time::advance(MIN_SAMPLE_INTERVAL * EXPIRY_INTERVALS).await;
         assert!(records.cpu_by_task(&scaled).is_empty());
-        records.update_histories(&view, at(20));
-        assert!(query(&records, None, at(20)).services.is_empty());
-        assert_eq!(query(&records, Some(60), at(20)).services[0].samples.len(), 1);
-        assert!(query(&records, Some(5), at(20)).services.is_empty());
+        records.aggregate(&view, at(20));
+        assert!(query(&records).services.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -334,13 +292,13 @@ mod tests {
             UsageSample::default(),
             vec![task_usage("t1", 3)],
         );
-        records.update_histories(&store.view(), at(1));
+        records.aggregate(&store.view(), at(1));
         let result = store.transact(UnixTime::EPOCH, |tx| {
             tx.remove::<Service>(Id::new("web"))?;
             tx.remove::<Node>(Id::new("n"))
         });
         result.await.unwrap();
-        records.update_histories(&store.view(), at(2));
-        assert_eq!(query(&records, Some(60), at(2)), GetUsageResponse::default());
+        records.aggregate(&store.view(), at(2));
+        assert_eq!(query(&records), GetUsageResponse::default());
     }
 }

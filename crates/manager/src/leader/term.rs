@@ -22,7 +22,7 @@ use swarm_controller::{Controllers, Statuses, Supervisor};
 use swarm_dispatcher::DispatchError;
 use swarm_dispatcher::Dispatcher;
 use swarm_dispatcher::logs::Broker;
-use swarm_dispatcher::usage::UsageRecorder;
+use swarm_dispatcher::usage::UsageAggregator;
 use swarm_identity::root_rotation::RotationReconciler;
 use swarm_identity::tunnel_secret::TunnelSecretRotation;
 use swarm_orchestrator::ReconcileError;
@@ -96,6 +96,7 @@ pub struct Term {
     pub store: Store,
     pub clock: Clock,
     pub dispatcher: Dispatcher,
+    pub log_broker: Broker,
 }
 
 /// Adds controllers at the start of each term.
@@ -234,9 +235,11 @@ impl TermRunner {
         }
 
         let services = Arc::new(self.start_services(term_ended, &mut actors.services));
-        let dispatcher = services.dispatcher.clone();
-        let mut stop_jobs = self.start_jobs(&dispatcher, term_ended, &mut actors.jobs);
-        self.publish(LeaderState::Local { services, term_ended: term_ended.clone() });
+        let mut stop_jobs = self.start_jobs(&services, term_ended, &mut actors.jobs);
+        self.publish(LeaderState::Local {
+            services: services.clone(),
+            term_ended: term_ended.clone(),
+        });
         tracing::info!("this manager is now the leader");
 
         let exit = loop {
@@ -252,7 +255,7 @@ impl TermRunner {
             tracing::warn!("the system clock has jumped; restarting the leader's jobs");
             stop_jobs.cancel();
             join_all(&mut actors.jobs).await;
-            stop_jobs = self.start_jobs(&dispatcher, term_ended, &mut actors.jobs);
+            stop_jobs = self.start_jobs(&services, term_ended, &mut actors.jobs);
         };
 
         match exit {
@@ -303,7 +306,7 @@ impl TermRunner {
     /// Starts the reconciler and the controllers. Returns a token that stops only them.
     fn start_jobs(
         &self,
-        dispatcher: &Dispatcher,
+        services: &LeaderServices,
         term_ended: &CancellationToken,
         actors: &mut JoinSet<ActorExit>,
     ) -> CancellationToken {
@@ -324,9 +327,10 @@ impl TermRunner {
         let term = Term {
             store: store.clone(),
             clock: self.clock.clone(),
-            dispatcher: dispatcher.clone(),
+            dispatcher: services.dispatcher.clone(),
+            log_broker: services.log_broker.clone(),
         };
-        let mut controllers = self.core_controllers(dispatcher);
+        let mut controllers = self.core_controllers(&services.dispatcher);
         (self.controllers)(&term, &mut controllers);
         let run =
             controllers.run(store.clone(), self.clock.clone(), self.statuses.clone(), stop.clone());
@@ -357,7 +361,7 @@ impl TermRunner {
         controllers.add(RotationReconciler::new(store.clone(), clock.clone()));
         controllers.add(TunnelSecretRotation { store: store.clone(), clock: clock.clone() });
 
-        controllers.add(UsageRecorder {
+        controllers.add(UsageAggregator {
             records: dispatcher.usage(),
             store: store.clone(),
             clock: clock.clone(),

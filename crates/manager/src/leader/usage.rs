@@ -2,7 +2,6 @@
 //! leader.
 
 use swarm_access::error::ApiError;
-use swarm_controller::clock::Clock;
 use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
 
@@ -11,7 +10,6 @@ use crate::leader::state::LeaderWatch;
 /// Serves [`Usage`](usage_server::Usage).
 pub struct UsageService {
     pub leader_state: LeaderWatch,
-    pub clock: Clock,
 }
 
 impl usage_server::Usage for UsageService {
@@ -21,7 +19,7 @@ impl usage_server::Usage for UsageService {
     ) -> Result<Response<GetUsageResponse>, Status> {
         let dispatcher = self.leader_state.borrow().services().map(|s| s.dispatcher.clone());
         let dispatcher = dispatcher.ok_or_else(|| Status::from(ApiError::no_leader()))?;
-        let usage = dispatcher.usage().query(request.get_ref(), self.clock.now());
+        let usage = dispatcher.usage().query(request.get_ref());
         let rates = dispatcher.traffic().rates();
         let traffic = rates.into_iter().map(|(id, rate)| (id.into(), rate)).collect();
         Ok(Response::new(GetUsageResponse { traffic, ..usage }))

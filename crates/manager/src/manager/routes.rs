@@ -110,7 +110,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let dispatcher = DispatcherService::new(leader_state.clone());
     let logs = LogsService::new(leader_state.clone(), managers);
     let broker = LogBrokerService::new(leader_state.clone());
-    let usage = UsageService { leader_state: leader_state.clone(), clock: clock.clone() };
+    let usage = UsageService { leader_state: leader_state.clone() };
     let replica_reads = ReplicaReadGate::new(inner.replica.clone(), inner.peers.clone());
 
     let mut services = Services::new(Some(Middleware {

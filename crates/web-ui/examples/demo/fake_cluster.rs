@@ -228,33 +228,35 @@ impl State {
         task
     }
 
-    /// Returns node and service usage: several hours of samples if `with_history` is set, otherwise
-    /// one sample.
-    pub fn usage(&self, with_history: bool) -> GetUsageResponse {
-        let count = if with_history { 900 } else { 1 };
-        let series = |index: usize, id: &String| {
-            let sample = |n: u64| {
-                let wave =
-                    (n as f64 / 60.0 + index as f64).sin() + (n as f64 / 7.0).cos() / 4.0 + 1.4;
-                UsageSample {
-                    timestamp: seconds_ago((count - n) * 12),
-                    nano_cpus: (wave * 1.3e9) as u64,
-                    memory_bytes: (wave * 0.4e9) as u64 + 9_000_000_000,
-                    rx_rate: (wave * 3e6) as u64,
-                    tx_rate: (wave * 9e6) as u64,
-                    disk_bytes: 210_000_000_000 + n * 9_000_000,
-                    disk_total: 500_000_000_000,
-                }
-            };
-            UsageSeries { id: id.clone(), samples: (1..=count).map(sample).collect() }
+    /// Returns the current usage of nodes and services.
+    pub fn usage(&self) -> GetUsageResponse {
+        let series = |(index, id): (usize, &String)| UsageSeries {
+            id: id.clone(),
+            samples: vec![usage_sample(index, 0)],
         };
-        let nodes = self.nodes.iter().enumerate().map(|(index, node)| series(index, &node.id));
-        let services = self.services.iter().enumerate().map(|(index, s)| series(index, &s.id));
         GetUsageResponse {
-            nodes: nodes.collect(),
-            services: services.collect(),
+            nodes: self.nodes.iter().map(|node| &node.id).enumerate().map(series).collect(),
+            services: self.services.iter().map(|s| &s.id).enumerate().map(series).collect(),
             ..GetUsageResponse::default()
         }
+    }
+
+    /// Returns three hours of usage for each ID.
+    pub fn usage_history(&self, ids: Vec<String>) -> swarm_rpc::GetUsageHistoryResponse {
+        let mut series = Vec::new();
+        for (index, id) in ids.into_iter().enumerate() {
+            let sample = |age| swarm_rpc::HistorySample {
+                timestamp: seconds_ago(age * 12),
+                interval_seconds: 12,
+                usage: Some(usage_sample(index, age)),
+                ..Default::default()
+            };
+            series.push(swarm_rpc::HistorySeries {
+                id,
+                samples: (0..900).rev().map(sample).collect(),
+            });
+        }
+        swarm_rpc::GetUsageHistoryResponse { series, complete_since: None, now: seconds_ago(0) }
     }
 
     /// Returns sample audit events.
@@ -370,5 +372,19 @@ impl FakeCluster {
                 Some((SubscribeLogsMessage { messages, read_errors: Vec::new() }, number + 1))
             }
         })
+    }
+}
+
+/// Returns the usage of the object with `index`, `age` samples ago.
+fn usage_sample(index: usize, age: u64) -> UsageSample {
+    let wave = (age as f64 / 60.0 + index as f64).sin() + (age as f64 / 7.0).cos() / 4.0 + 1.4;
+    UsageSample {
+        timestamp: seconds_ago(age * 12),
+        nano_cpus: (wave * 1.3e9) as u64,
+        memory_bytes: (wave * 0.4e9) as u64 + 9_000_000_000,
+        rx_rate: (wave * 3e6) as u64,
+        tx_rate: (wave * 9e6) as u64,
+        disk_bytes: 220_000_000_000 - age * 9_000_000,
+        disk_total: 500_000_000_000,
     }
 }

@@ -70,7 +70,12 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
             cluster.update_service(request);
             unary(UpdateServiceResponse::default())
         }
-        "Usage/GetUsage" => unary(state.usage(decode::<GetUsageRequest>(body).window.is_some())),
+        "Usage/GetUsage" => unary(state.usage()),
+        "History/GetUsageHistory" => {
+            unary(state.usage_history(decode::<GetUsageHistoryRequest>(body).ids))
+        }
+        "History/ListEvents" => unary(swarm_rpc::ListEventsResponse::default()),
+        "History/ListFailures" => unary(swarm_rpc::ListFailuresResponse::default()),
         "Audit/ListAuditEvents" => {
             unary(ListAuditEventsResponse { events: state.audit_events(), ..Default::default() })
         }

@@ -7,7 +7,7 @@ use crate::workspace::Package;
 /// Dependency names or prefixes (`x*`), and the packages that may use them.
 const RESTRICTED: &[(&str, &[&str])] = &[
     ("openraft*", &["swarm-raft-store"]),
-    ("redb", &["swarm-raft-store"]),
+    ("redb", &["swarm-history", "swarm-raft-store"]),
     ("sled", &["swarm-raft-store"]),
     ("rtnetlink", &["swarm-overlay-net"]),
     ("netlink-*", &["swarm-overlay-net"]),
@@ -52,6 +52,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-fuzz",
     "swarm-git",
     "swarm-gitops",
+    "swarm-history",
     "swarm-http-client",
     "swarm-http-proxy",
     "swarm-identity",

@@ -9,11 +9,13 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
 /// certificates and container output.
-const NON_SECRET_FIELDS: [&str; 31] = [
+const NON_SECRET_FIELDS: [&str; 32] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.registry_auth_secret",
     "FollowSpec.webhook_secret",
+    // Events, usage and container output.
+    "HistoryRecord.data",
     "InitRequest.data_path_addr",
     "JoinRequest.data_path_addr",
     "LogMessage.data",

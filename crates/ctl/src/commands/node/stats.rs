@@ -51,7 +51,8 @@ impl StatsFlags {
         nodes.retain(|node| selected_ids.is_empty() || selected_ids.contains(&node.id));
         nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()));
 
-        let usage = self.usage.fetch(client).await?;
+        let ids: Vec<String> = nodes.iter().map(|node| node.id.clone()).collect();
+        let usage = self.usage.fetch(client, &ids).await?;
         let rows = nodes.iter().map(|node| {
             let cells = usage.cells(&usage.data.nodes, &node.id);
             cells.set("ID", &node.id).set("Hostname", node.hostname())

@@ -54,7 +54,8 @@ impl StatsFlags {
         services.retain(|service| selected_ids.is_empty() || selected_ids.contains(&service.id));
         services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
 
-        let usage = self.usage.fetch(client).await?;
+        let ids: Vec<String> = services.iter().map(|service| service.id.clone()).collect();
+        let usage = self.usage.fetch(client, &ids).await?;
         let rows = services.iter().map(|service| {
             usage
                 .cells(&usage.data.services, &service.id)

@@ -110,8 +110,8 @@ async fn ignores_usage_of_foreign_tasks() {
         ..HeartbeatRequest::default()
     };
     leader.dispatcher.heartbeat(request_from("b", request)).await.unwrap();
-    let request = GetUsageRequest { include_tasks: true, window: None };
-    let reported = leader.dispatcher.usage().query(&request, UnixTime::EPOCH).tasks;
+    let request = GetUsageRequest { include_tasks: true };
+    let reported = leader.dispatcher.usage().query(&request).tasks;
     assert_eq!(reported.iter().map(|task| task.id.as_str()).collect::<Vec<_>>(), ["t0002"]);
 }
 

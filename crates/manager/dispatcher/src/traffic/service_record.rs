@@ -20,6 +20,8 @@ pub(super) struct ServiceRecord {
     pub(super) canary: CanaryRecord,
     /// Time of the last sign of a request.
     pub(super) active_at: Option<Instant>,
+    /// Requests since the counts were last taken.
+    pub(super) counts: TrafficCounts,
     /// Counts within the rate window, oldest first.
     slots: VecDeque<Slot>,
 }
@@ -49,7 +51,10 @@ impl ServiceRecord {
 
     /// Adds an entry to the counts of the last `window`.
     pub(super) fn add_to_rate(&mut self, entry: &HttpTraffic, now: Instant, window: Duration) {
-        let TrafficCounts { requests, errors, .. } = TrafficCounts::from_report(entry);
+        let counts = TrafficCounts::from_report(entry);
+        self.counts = self.counts.saturating_add(&counts);
+
+        let TrafficCounts { requests, errors, .. } = counts;
         match self.slots.back_mut().filter(|slot| now - slot.start < window / SLOTS_PER_WINDOW) {
             Some(slot) => {
                 slot.requests = slot.requests.saturating_add(requests);

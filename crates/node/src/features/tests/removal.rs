@@ -12,13 +12,14 @@ use super::*;
 const MISSING: &str = "build of swarmd does not include";
 
 /// One RPC of each feature.
-const RPCS: [(&str, &str); 6] = [
+const RPCS: [(&str, &str); 7] = [
     ("ingress", "/swarm.v1.Ingress/ListRoutes"),
     ("backup", "/swarm.v1.Backups/ListBackups"),
     ("trust", "/swarm.v1.Trust/ListTrustKeys"),
     ("registry", "/swarm.v1.Registry/GetRegistry"),
     ("gitops", "/swarm.v1.Gitops/SyncStack"),
     ("notifications", "/swarm.v1.Notifications/ListNotificationTargets"),
+    ("history", "/swarm.v1.History/ListEvents"),
 ];
 
 /// Deploys a stack whose service was edited with `change`.
@@ -104,4 +105,9 @@ async fn manager_works_without_gitops() {
 #[tokio::test]
 async fn manager_works_without_notifications() {
     assert_only_missing("notifications").await;
+}
+
+#[tokio::test]
+async fn manager_works_without_history() {
+    assert_only_missing("history").await;
 }

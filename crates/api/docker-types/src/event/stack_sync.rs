@@ -4,7 +4,7 @@ use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{ChangeAction, FollowStatus, Stack, SyncState};
 
-use super::{Event, Scope};
+use super::cluster::ClusterEvent;
 
 /// Returns an event if following started or ended, the sync state changed, or a commit was applied
 /// or rejected. Its action is the new state, or `unfollow`.
@@ -13,7 +13,7 @@ pub fn event(
     previous: Option<&Stack>,
     stack: &Stack,
     now: i64,
-) -> Option<Event> {
+) -> Option<ClusterEvent> {
     let updated_at = stack.meta.as_ref().and_then(|meta| meta.updated_at.as_ref());
     let (old, new, time) = match action {
         ChangeAction::Removed => (status(stack), None, now),
@@ -32,8 +32,7 @@ pub fn event(
     }
 
     let action = new.map_or("unfollow", |status| status.state().as_str());
-    let event =
-        Event::new("stack", action, &stack.id, Scope::Swarm, time).with("name", stack.name());
+    let event = ClusterEvent::new("stack", action, &stack.id, time).with("name", stack.name());
     match new.and_then(commit_of_state) {
         Some(commit) => Some(event.with("commit", commit)),
         None => Some(event),

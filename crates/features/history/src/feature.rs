@@ -1,0 +1,83 @@
+//! Registers the parts of this feature with a manager.
+
+use swarm_access::managers::peers::PeerChannels;
+use swarm_controller::Controllers;
+use swarm_manager::feature::{Core, Environment, Feature, Services, Term};
+use swarm_raft_store::Replica;
+use swarm_rpc::history_replication_server::HistoryReplicationServer;
+use swarm_rpc::history_server::HistoryServer;
+use tokio_util::sync::CancellationToken;
+
+use crate::failures::Restarts;
+use crate::recorder::Recorder;
+use crate::replication::{ReplicationService, Replicator};
+use crate::rpc::HistoryService;
+use crate::store::{HistoryStore, Maintenance};
+use crate::usage::sampler::Sampler;
+
+/// Subdirectory of the manager's state directory.
+const DIR: &str = "history";
+
+/// The history of events, task failures and usage.
+pub struct History {
+    store: HistoryStore,
+    replica: Replica,
+    node_id: String,
+    peers: Option<PeerChannels>,
+    cancel: CancellationToken,
+}
+
+impl History {
+    /// Creates the feature with a store in the manager's state directory.
+    pub fn new(env: &Environment) -> Self {
+        Self::with_store(env, HistoryStore::on_disk(env.state_dir.join(DIR), env.clock.clone()))
+    }
+
+    /// Like [`Self::new`], but writes no file. For simulations.
+    pub fn in_memory(env: &Environment) -> Self {
+        Self::with_store(env, HistoryStore::in_memory(env.clock.clone()))
+    }
+
+    fn with_store(env: &Environment, store: HistoryStore) -> Self {
+        Self {
+            store,
+            replica: env.replica.clone(),
+            node_id: env.node_id.clone(),
+            peers: env.peers.clone(),
+            cancel: env.cancel.clone(),
+        }
+    }
+}
+
+impl Feature for History {
+    fn name(&self) -> &'static str {
+        "history"
+    }
+
+    fn add_services(&self, _: &Core, services: &mut Services) {
+        services.add_forwarded(HistoryServer::new(HistoryService(self.store.clone())));
+        services.add_local(HistoryReplicationServer::new(ReplicationService {
+            store: self.store.clone(),
+            cancel: self.cancel.clone(),
+        }));
+    }
+
+    fn add_manager_controllers(&self, _: &Core, controllers: &mut Controllers) {
+        controllers.add(Maintenance { store: self.store.clone(), cancel: self.cancel.clone() });
+
+        if let Some(peers) = &self.peers {
+            controllers.add(Replicator {
+                store: self.store.clone(),
+                replica: self.replica.clone(),
+                node_id: self.node_id.clone(),
+                peers: peers.clone(),
+            });
+        }
+    }
+
+    fn add_leader_controllers(&self, _: &Core, term: &Term, controllers: &mut Controllers) {
+        let restarts = Restarts::default();
+        controllers.add(Recorder::new(self.store.clone(), term, restarts.clone()));
+        controllers.add(Sampler::new(self.store.clone(), term, restarts));
+    }
+}

@@ -1,0 +1,160 @@
+//! Records the events and task failures of the commits during this manager's term.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use swarm_api::ChangeAction;
+use swarm_api::time::{UnixTime, from_nanos};
+use swarm_controller::clock::Clock;
+use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_dispatcher::logs::Broker;
+use swarm_docker_types::event::cluster;
+use swarm_manager::feature::Term;
+use swarm_raft_store::{Action, Change, Commit, Lagged, Store, Subscription, View};
+use swarm_rpc::{HistoryEvent, TaskFailure, log_tail};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::events;
+use crate::failures::{FailureQueue, Restarts};
+use crate::store::HistoryStore;
+
+/// Delay between batches, which limits the syncs of the disk.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which a run without commits ends, so that it does not count as hung.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+/// Maximum number of commits in a batch.
+const MAX_COMMITS: usize = 10_000;
+/// Maximum number of logs that are read at a time.
+const MAX_LOG_READS: usize = 32;
+
+/// The leader's controller for events and failures.
+pub(crate) struct Recorder {
+    history: HistoryStore,
+    store: Store,
+    clock: Clock,
+    log_broker: Broker,
+    restarts: Restarts,
+    /// Runs never overlap, so the lock is free.
+    state: Mutex<State>,
+}
+
+struct State {
+    commits: Subscription,
+    failures: FailureQueue,
+}
+
+impl Recorder {
+    /// Creates a recorder that starts with the next commit.
+    pub fn new(history: HistoryStore, term: &Term, restarts: Restarts) -> Self {
+        let commits = term.store.subscribe();
+        let failures = FailureQueue::with_recent(commits.view(), term.clock.now());
+        Self {
+            history,
+            store: term.store.clone(),
+            clock: term.clock.clone(),
+            log_broker: term.log_broker.clone(),
+            restarts,
+            state: Mutex::new(State { commits, failures }),
+        }
+    }
+
+    /// Waits for commits, unless failures are pending. Queues their failures and returns their
+    /// events.
+    async fn read_commits(&self, state: &mut State) -> Vec<HistoryEvent> {
+        let State { commits, failures } = state;
+        let mut next = if failures.pending.is_empty() {
+            timeout(MAX_WAIT, commits.next()).await.ok()
+        } else {
+            commits.try_next().transpose()
+        };
+
+        let mut events = Vec::new();
+        let mut count = 0;
+        while let Some(result) = next {
+            // After a large deployment, only the net changes are known.
+            let commit = result.unwrap_or_else(|Lagged| commits.catch_up().into());
+            let now = self.clock.now();
+            events.extend(convert(&commit, now));
+            failures.add_commit(&self.store.view(), &commit, now);
+            self.restarts.add_commit(&commit);
+
+            count += 1;
+            next = if count < MAX_COMMITS { commits.try_next().transpose() } else { None };
+        }
+        events
+    }
+
+    /// Adds the lines that the task's node sends in time. The failure is worth recording without.
+    async fn with_log_lines(&self, mut failure: TaskFailure) -> TaskFailure {
+        if let Ok(mut batches) = self.log_broker.subscribe(log_tail::request(&failure.task_id)) {
+            let read = async {
+                while let Some(batch) = batches.recv().await {
+                    log_tail::append(&mut failure.log_lines, batch);
+                }
+            };
+            let _ = timeout(log_tail::TIMEOUT, read).await;
+        }
+        failure
+    }
+}
+
+impl Controller for Recorder {
+    type Input = ();
+    const NAME: &'static str = "history-events";
+
+    fn is_relevant(_: &Change) -> bool {
+        false
+    }
+
+    fn inputs(&self, _: &View) -> Jobs<()> {
+        Jobs::single()
+    }
+
+    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
+        let mut state = self.state.lock().await;
+
+        let events = self.read_commits(&mut state).await;
+        if !events.is_empty() {
+            let write = self.history.write(move |writer| {
+                events.iter().try_for_each(|event| events::insert(writer, event))
+            });
+            write.await.map_err(JobError::failed)?;
+        }
+
+        let count = state.failures.pending.len().min(MAX_LOG_READS);
+        if count > 0 {
+            let batch: Vec<TaskFailure> = state.failures.pending.drain(..count).collect();
+            let reads: Vec<_> = batch.into_iter().map(|f| self.with_log_lines(f)).collect();
+            let failures = join_all(reads).await;
+            let write = self.history.write(move |writer| {
+                failures.iter().try_for_each(|failure| events::insert_failure(writer, failure))
+            });
+            write.await.map_err(JobError::failed)?;
+        }
+
+        Ok(Next::after(FLUSH_INTERVAL))
+    }
+}
+
+/// Returns the events that `docker events` shows for a commit.
+fn convert(commit: &Commit, now: UnixTime) -> Vec<HistoryEvent> {
+    let mut events = Vec::new();
+    for change in &commit.changes {
+        let action = match change.action {
+            Action::Created => ChangeAction::Created,
+            Action::Updated => ChangeAction::Updated,
+            Action::Removed => ChangeAction::Removed,
+        };
+
+        let event = cluster::convert(action, &change.object, change.old.as_deref(), now.as_nanos());
+        events.extend(event.map(|event| HistoryEvent {
+            timestamp: Some(from_nanos(event.time_nano)),
+            kind: event.kind.to_owned(),
+            action: event.action,
+            id: event.id,
+            attributes: event.attributes,
+        }));
+    }
+    events
+}
