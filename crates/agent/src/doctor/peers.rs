@@ -92,15 +92,23 @@ impl Doctor {
             results.retain(|id, _| !suspects.contains(id) || current.peers.contains_key(id));
             let peers = suspects.iter().filter_map(|id| current.peers.get(id).cloned()).collect();
             let mut rechecked = self.diagnose_peers(peers, deadline).await;
-            // This node may have been the one that was behind, so its digests are renewed too.
-            local.network_digests = network_digests(&self.current_assignments());
 
             // Without a second result, the first one stands.
             rechecked.retain(|_, (_, result)| !matches!(result, Err(PeerError::OutOfTime)));
             results.extend(rechecked);
         }
 
+        // During an update, two nodes are rarely at the same step when their digests are taken.
         let mut response = DiagnoseResponse::default();
+        if !suspects.is_empty() {
+            for name in
+                remove_changed_networks(&mut local, &assignments, &self.current_assignments())
+            {
+                let check = format!("whether all nodes have the endpoints of network {name}");
+                response.skipped_checks.push(format!("{check}: they are changing"));
+            }
+        }
+
         for (id, (peer, result)) in results {
             // A peer that is not a suspect had no problems in the first comparison.
             if suspects.contains(&id) {
@@ -252,6 +260,25 @@ fn compare_endpoints(
     }
 }
 
+/// Removes the digests of the networks whose endpoints have changed between `before`, `local` and
+/// `after`. Returns the names of those networks.
+fn remove_changed_networks(
+    local: &mut NodeDiagnosis,
+    before: &Assignments,
+    after: &Assignments,
+) -> Vec<String> {
+    let mut names = Vec::new();
+    local.network_digests.retain(|id, digest| {
+        let id = Id::new(id);
+        let is_stable = [before, after].iter().all(|state| endpoints_digest(state, id) == *digest);
+        if !is_stable {
+            names.extend(after.networks.get(id).map(|network| network.name.clone()));
+        }
+        is_stable
+    });
+    names
+}
+
 /// Returns a digest of each network's endpoints, by network ID.
 pub(super) fn network_digests<M: FromIterator<(String, u64)>>(assignments: &Assignments) -> M {
     assignments
@@ -285,6 +312,17 @@ mod tests {
         check_clock_skew(&peer, Duration::from_secs(1), &mut report);
         check_clock_skew(&peer, Duration::from_secs(5), &mut report);
         assert_eq!(report.problems[0].cause, "differs from this node's clock by 5.0 s");
+    }
+
+    #[test]
+    fn changing_network_is_not_compared() {
+        let assignments = Assignments::default();
+        let unchanged = endpoints_digest(&assignments, Id::new("stable"));
+        let digests = [("stable".to_owned(), unchanged), ("updating".to_owned(), unchanged ^ 1)];
+        let mut local = NodeDiagnosis { network_digests: digests.into(), ..Default::default() };
+
+        remove_changed_networks(&mut local, &assignments, &assignments);
+        assert_eq!(local.network_digests.into_keys().collect::<Vec<_>>(), ["stable"]);
     }
 
     #[test]
