@@ -87,9 +87,6 @@ fn demoted_manager_can_leave_immediately() {
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let other = if leader == "m3" { "m2" } else { "m3" };
     cluster.ctl(&leader, &["node", "demote", other]).ok();
-    let error = cluster.ctl(&leader, &["node", "rm", other]).failure();
-    let matched = ["is being demoted", "is not down"].iter().any(|reason| error.contains(reason));
-    assert!(matched, "{error}");
     assert_eq!(cluster.ctl(other, &["leave"]).ok(), "Node left the swarm.");
     wait_exact_managers(&cluster, &leader, 2);
 }

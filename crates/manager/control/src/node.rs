@@ -5,6 +5,7 @@ pub mod problems;
 mod rpc;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -19,9 +20,14 @@ use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_raft_store::{MemberState, Transaction, View};
 use swarm_rpc::prelude::*;
+use tokio::time::{sleep, timeout};
 
 use crate::context::ControlContext;
 use crate::filter;
+
+/// Maximum time for which a removal waits for the node's demotion. A client waits 8 s per attempt.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(6);
+const DEMOTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub async fn list(
     context: &ControlContext,
@@ -157,11 +163,14 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveNodeRequest,
 ) -> Result<RemoveNodeResponse, ApiError> {
-    let now = context.clock.system_time();
-
     // Wait for the read barrier before reading the Raft membership.
     context.view().await?;
+
+    // `node rm` usually follows `node demote` at once. If the demotion does not finish in time, the
+    // check below reports that.
+    let _ = timeout(DEMOTION_TIMEOUT, wait_for_demotion(context, &request.node)).await;
     let members = context.managers.members();
+    let now = context.clock.system_time();
 
     context
         .write_idempotent(|tx| {
@@ -179,6 +188,20 @@ pub async fn remove(
         })
         .await?;
     Ok(RemoveNodeResponse {})
+}
+
+/// Waits while the node is meant to be a worker but is still a manager.
+async fn wait_for_demotion(context: &ControlContext, reference: &str) {
+    let is_being_demoted = || {
+        let view = context.store.view();
+        let Ok(node) = resolve_for_removal(&view, reference) else { return false };
+        node.desired_role() == NodeRole::Worker
+            && check_not_manager(node, &context.managers.members()).is_err()
+    };
+
+    while is_being_demoted() {
+        sleep(DEMOTION_POLL_INTERVAL).await;
+    }
 }
 
 /// Resolves the node to remove. If a host has rejoined under the same hostname, prefers the node

@@ -54,7 +54,7 @@ async fn removal_revokes_node_and_orphans_tasks() {
     assert!(swarm_access::authorize::is_removed(&view, Id::new("w1")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn manager_must_be_demoted_before_removal() {
     let context = test_context().await;
     add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeDown)).await;
@@ -64,9 +64,18 @@ async fn manager_must_be_demoted_before_removal() {
     let demoted = node_with_role("m2", NodeRole::Manager, NodeState::NodeDown);
     add_node(&context, Node { spec: Some(NodeSpec::default()), ..demoted }).await;
     let removal = RemoveNodeRequest { node: "m2".into(), force: true };
-    let error = node::remove(&context, removal).await.unwrap_err();
+    let error = node::remove(&context, removal.clone()).await.unwrap_err();
     let expected = "node m2 is being demoted and can be removed afterwards: try again in a moment";
     assert_eq!(error.to_string(), expected);
+
+    let finish_demotion = async {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        let mut worker: Node = context.read_back(Id::new("m2")).unwrap();
+        worker.set_role(NodeRole::Worker);
+        context.write(|tx| Ok(tx.update(worker.clone())?)).await.unwrap();
+    };
+    let (removed, ()) = tokio::join!(node::remove(&context, removal), finish_demotion);
+    removed.unwrap();
 }
 
 #[tokio::test]
