@@ -220,5 +220,6 @@ fn doctor_names_each_fault_once(f: &Fixture) {
 
     assert!(f.ctl("doctor f_db").ok().starts_with("f_db: healthy"));
     assert!(f.ctl("explain f_app").ok().contains("no such table"));
-    assert!(f.ctl("explain f").ok().contains("revision 1: failed"));
+    let explained = f.ctl("explain f").ok();
+    assert!(explained.contains("revision 1: failed"), "{explained}");
 }

@@ -7,8 +7,8 @@ use clap::Args;
 use swarm_api::{Problem, Task, TaskState, slot};
 use swarm_docker_types::display::{capitalize, waiting_reason};
 use swarm_rpc::{
-    ExplainPlacementRequest, ExplainPlacementResponse, GetStackRequest, ListProblemsRequest,
-    ListProblemsResponse, NodeFit,
+    ExplainPlacementRequest, ExplainPlacementResponse, GetStackRequest, GetStackResponse,
+    ListProblemsRequest, ListProblemsResponse, NodeFit,
 };
 
 use crate::client::{Client, call};
@@ -42,14 +42,18 @@ impl ExplainFlags {
         let request = ListProblemsRequest { probe: false, reference: self.reference.clone() };
         let listed = call!(client, list_problems, request)?;
 
-        let request = ExplainPlacementRequest { reference: self.reference.clone() };
-        let mut response = match call!(client, explain_placement, request) {
-            // The managers have resolved the reference before, so it names a stack.
-            Err(error) if is_not_found(&error) && self.table.is_default_table() => {
-                return explain_stack(client, &self.reference, &listed).await;
+        // The name of a stack takes precedence over an ID that starts with it.
+        if self.table.is_default_table() && !listed.services.contains(&self.reference) {
+            let request = GetStackRequest { stack: self.reference.clone(), revision: 0 };
+            match call!(client, get_stack, request) {
+                Ok(stack) => return explain_stack(client, &stack, &listed).await,
+                Err(error) if is_not_found(&error) => {}
+                Err(error) => return Err(error),
             }
-            result => result?,
-        };
+        }
+
+        let request = ExplainPlacementRequest { reference: self.reference.clone() };
+        let mut response = call!(client, explain_placement, request)?;
 
         if self.table.is_default_table() {
             if listed.problems.iter().any(|problem| !problem.task_id.is_empty()) {
@@ -78,8 +82,11 @@ impl ExplainFlags {
 }
 
 /// Prints the outcome of the stack's latest revision, and the problems of its objects.
-async fn explain_stack(client: &Client, name: &str, listed: &ListProblemsResponse) -> Result<()> {
-    let stack = call!(client, get_stack, GetStackRequest { stack: name.to_owned(), revision: 0 })?;
+async fn explain_stack(
+    client: &Client,
+    stack: &GetStackResponse,
+    listed: &ListProblemsResponse,
+) -> Result<()> {
     output::line(format_args!("services: {}", listed.services.join(", ")))?;
 
     if let Some(latest) = stack.revisions.last().filter(|latest| latest.outcome.is_some()) {
