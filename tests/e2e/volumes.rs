@@ -5,6 +5,7 @@ mod database;
 mod moves;
 mod placement;
 mod recipes;
+mod standby;
 
 use std::path::PathBuf;
 

@@ -78,5 +78,9 @@ fn full_destination_is_detected_before_the_task_stops() {
     create_stateful(&cluster, "big", "m1", "");
     let container = exec(&cluster, "big", "head -c 20000000 /dev/urandom > /data/file; hostname");
     assert_fails(&cluster, "volume move big w1", "disk space");
+
+    let mount = "--mount-add src=big,dst=/data,volume-label=swarm.standby.every=1m";
+    cluster.shell("m1", &format!("swarmctl service update -d {mount} big")).ok();
+    wait_output(&cluster, "volume ls", "is incomplete (the last pass failed: insufficient disk");
     assert_eq!(exec(&cluster, "big", "hostname"), container);
 }

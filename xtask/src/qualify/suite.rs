@@ -32,6 +32,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
     Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "recipes", uses_seed: false, run: run_recipes },
+    Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -97,6 +98,11 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 
 fn run_recipes(release: &Release, _: u64) -> Result<()> {
     run_tests(release, "volumes::recipes::", &["databases", "postgresql"])
+}
+
+fn run_standby(release: &Release, _: u64) -> Result<()> {
+    let tools = ["databases", "mkfs.xfs", "postgresql", "python3"];
+    run_tests(release, "volumes::standby::qualification::", &tools)
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

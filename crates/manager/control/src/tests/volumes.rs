@@ -246,3 +246,49 @@ async fn doctor_names_unprotected_data() {
     assert_eq!(problem.subject(), "service web");
     assert!(problem.cause.ends_with(": bind mount /srv/web, volume uploads"), "{problem:?}");
 }
+
+#[tokio::test]
+async fn standby_policy_requires_one_managed_volume_and_a_singleton_for_automatic_failover() {
+    let context = cluster().await;
+    let manual = "src=data,volume-label=swarm.standby.every=1m";
+    for (mounts, expected) in [
+        (&["src=data,volume-label=swarm.standby.failover=auto"][..], "requires a singleton"),
+        (&["src=data,ro,volume-label=swarm.standby.every=1m"], "mounts it read-only"),
+        (&["src=data,volume-label=swarm.standby.every=0s"], "invalid standby interval"),
+        (&[manual, "src=wal"], "also writes to volume wal"),
+    ] {
+        let error = message(create_service(&context, with_mounts("db", 1, mounts)).await);
+        assert!(error.contains(expected), "{error}");
+    }
+    create_service(&context, with_mounts("db", 1, &[manual, "src=seed,ro"])).await.unwrap();
+}
+
+#[tokio::test]
+async fn failover_needs_a_copy_and_is_forced_while_a_second_writer_is_possible() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let fail_over = |force| {
+        let request = FailoverVolumeRequest { volume: "data".into(), force };
+        volume::standby::fail_over(&context, request)
+    };
+    assert!(message(fail_over(true).await).contains("no complete standby copy"));
+
+    let captured_at = Some(UnixTime::EPOCH.into());
+    let standby = Standby { node_id: "b".into(), generation: 2, captured_at, ..Standby::default() };
+    edit::<Volume>(&context, "id-data", |v| v.standby = Some(Box::new(standby.clone()))).await;
+    assert!(message(fail_over(false).await).contains("is available on node a"));
+
+    let task = Task {
+        id: "t1".into(),
+        node_id: "a".into(),
+        volumes: vec![stored(&context, "data").binding()],
+        status: Some(TaskStatus { state: TaskState::Running.into(), ..TaskStatus::default() }),
+        ..Task::default()
+    };
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
+    set_down(&context, "a").await;
+    assert!(message(fail_over(false).await).contains("may still be running on node a"));
+
+    fail_over(true).await.unwrap();
+    assert_eq!(stored(&context, "data").operation.unwrap().node_id, "b");
+}

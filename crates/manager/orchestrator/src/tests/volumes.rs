@@ -15,6 +15,7 @@ mod moves;
 mod operations;
 mod placement;
 mod property;
+mod standby;
 
 /// Adds a mount in `--mount` syntax, without the target.
 fn add_mount(spec: &mut ServiceSpec, options: &str) {
@@ -29,6 +30,18 @@ fn constrain(spec: &mut ServiceSpec, constraint: &str) {
 fn never_restart(spec: &mut ServiceSpec) {
     let condition = swarm_api::RestartCondition::None.into();
     set_restart_policy(spec, RestartPolicy { condition, ..Default::default() });
+}
+
+/// Sets the standby policy of the first mount: passes every 10s, and a max-loss of 70s. The service
+/// is a singleton if `failover` is `auto`.
+fn set_standby(spec: &mut ServiceSpec, failover: &str) {
+    let task = task_template(spec);
+    task.singleton |= failover == "auto";
+
+    let labels = &mut task.container.as_mut().unwrap().mounts[0].volume_labels;
+    for (key, value) in [("every", "10s"), ("max-loss", "70s"), ("failover", failover)] {
+        labels.insert(format!("swarm.standby.{key}"), value.into());
+    }
 }
 
 /// Returns a cluster with nodes `a`, `b` and `c`, in which service `db` runs on `a` with volume
@@ -80,6 +93,15 @@ impl World {
     fn report_stage(&self, name: &str, stage: VolumeStage) {
         self.edit_volume(name, |volume| {
             let progress = volume.operation.as_mut().unwrap().progress.get_or_insert_default();
+            progress.set_stage(stage);
+            progress.error = if stage == VolumeStage::Failed { "disk full" } else { "" }.into();
+        });
+    }
+
+    fn report_pass(&self, name: &str, stage: VolumeStage) {
+        self.edit_volume(name, |volume| {
+            let pass = volume.standby.as_mut().unwrap().pass.as_mut().unwrap();
+            let progress = pass.progress.get_or_insert_default();
             progress.set_stage(stage);
             progress.error = if stage == VolumeStage::Failed { "disk full" } else { "" }.into();
         });

@@ -7,11 +7,15 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use swarm_api::UpdateOrder;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::View;
 
 use super::*;
 use crate::simulate::volume::{is_awaiting_volumes, report_operations};
 use crate::testing::events::{NODES, config_with_cases};
+use crate::volume::failover::standby_copy;
+
+mod standby;
 
 /// Both services mount the volume `data`. The first is deployed with one replica.
 const SERVICES: [&str; 2] = ["db", "web"];
@@ -34,6 +38,10 @@ enum Event {
     Backup,
     Restore(usize),
     Abandon,
+    /// Gives `db` a standby copy with this failover mode.
+    Standby(&'static str),
+    /// Fails over as with `--force`.
+    Failover,
     /// Removes both services and the volume.
     Prune,
     SaveSnapshot,
@@ -65,6 +73,8 @@ fn event() -> impl Strategy<Value = Event> {
         2 => Just(Event::Backup),
         3 => node().prop_map(Event::Restore),
         1 => Just(Event::Abandon),
+        2 => prop::sample::select(vec!["manual", "auto"]).prop_map(Event::Standby),
+        2 => Just(Event::Failover),
         1 => Just(Event::Prune),
         2 => Just(Event::SaveSnapshot),
         2 => Just(Event::RecoverSnapshot),
@@ -96,7 +106,7 @@ impl DiskCopy {
 #[derive(Debug, Default)]
 struct Disk {
     active: Option<DiskCopy>,
-    /// The results of moves and restores.
+    /// The results of moves, restores and standby passes.
     sealed: Vec<DiskCopy>,
 }
 
@@ -106,6 +116,8 @@ struct Model {
     /// The latest write, and the other contents that the user has asked for since.
     acceptable: BTreeSet<u64>,
     last_write: u64,
+    /// For each write, the content that it replaced and its time.
+    writes: BTreeMap<u64, (u64, UnixTime)>,
     backup: Option<u64>,
     snapshot: Option<View>,
     update_count: u64,
@@ -119,6 +131,7 @@ impl Model {
             disks: NODES.iter().map(|node| ((*node).to_owned(), Disk::default())).collect(),
             acceptable: BTreeSet::from([EMPTY]),
             last_write: EMPTY,
+            writes: BTreeMap::new(),
             backup: None,
             snapshot: None,
             update_count: 0,
@@ -159,6 +172,9 @@ impl Model {
                 self.world.scale(SERVICES[index], replicas);
             }
             Event::UpdateStartFirst(index) if self.has_service(index) => self.update(index),
+            Event::Standby(failover) if self.has_service(0) => {
+                self.world.update_service(SERVICES[0], |spec| set_standby(spec, failover));
+            }
             Event::Drain(node) => self.world.set_availability(NODES[node], NodeAvailability::Drain),
             Event::Activate(node) => {
                 self.world.set_availability(NODES[node], NodeAvailability::Active);
@@ -192,6 +208,11 @@ impl Model {
             Event::Abandon => {
                 self.world.abandon("data");
                 self.acceptable.insert(EMPTY);
+            }
+            Event::Failover => {
+                if let Ok(standby) = standby_copy(&self.world.store.view(), volume) {
+                    self.world.start_operation("data", Kind::Failover, &standby.node_id);
+                }
             }
             Event::Prune => self.prune(),
             _ => {}
@@ -273,20 +294,26 @@ impl Model {
         }
     }
 
-    /// Runs the first half of a step. Returns whether it has committed a move or restore.
+    /// Runs the first half of a step. Returns whether it has committed a new generation.
     fn advance_operation(&mut self) -> bool {
         let before = self.volume();
         self.world.now += 10 * SECOND;
         self.world.run_passes();
         self.stop_tasks();
         self.reconcile_disks();
+        self.run_standby_pass();
         self.run_operation();
         self.world.run_passes();
 
-        let Some(operation) = before.and_then(|volume| volume.operation) else { return false };
+        let Some(before) = before else { return false };
+        let Some(operation) = &before.operation else { return false };
         let Some(volume) = self.volume() else { return false };
         if !operation.kind().creates_generation() || volume.generation != operation.generation {
             return false;
+        }
+
+        if operation.kind() == Kind::Failover {
+            self.accept_failover(&before, &volume);
         }
 
         // The user is now promised the backup's data, even if its node fails before activating it.
@@ -370,6 +397,7 @@ impl Model {
         );
 
         self.last_write += 1;
+        self.writes.insert(self.last_write, (content, self.world.now));
         self.acceptable = BTreeSet::from([self.last_write]);
         let disk = self.disks.get_mut(&task.node_id).unwrap();
         disk.active.as_mut().unwrap().content = self.last_write;
@@ -400,6 +428,10 @@ impl Model {
         if disk.active.is_none() {
             if let Some(index) = disk.sealed.iter().position(is_current) {
                 disk.active = Some(disk.sealed.remove(index));
+            } else if let Some(source) = &volume.promoted_from {
+                let is_source = |copy: &DiskCopy| copy.is(&volume.id, source.generation);
+                let found = disk.sealed.iter().position(is_source).map(|i| disk.sealed.remove(i));
+                disk.active = found.map(|copy| DiskCopy { generation: volume.generation, ..copy });
             } else if volume.condition() == VolumeCondition::New {
                 let (volume_id, generation) = (volume.id.clone(), volume.generation);
                 disk.active = Some(DiskCopy { volume_id, generation, content: EMPTY });
@@ -455,6 +487,9 @@ impl Model {
         let Some(operation) = &volume.operation else { return };
         if operation.stage() != VolumeStage::Finished {
             return;
+        }
+        if operation.kind() == Kind::Failover {
+            return self.verify_standby(&volume);
         }
 
         let source = self.disks.get(&volume.node_id).and_then(|disk| disk.active.as_ref());

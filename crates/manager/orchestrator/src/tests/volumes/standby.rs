@@ -1,0 +1,158 @@
+//! Standby copies: their placement, the schedule of passes, and failover.
+
+use swarm_api::Standby;
+
+use super::*;
+
+/// Returns a cluster in which `db` runs on `a`, and has just completed a standby copy on `b`.
+fn world_with_standby(failover: &'static str) -> World {
+    let mut world = world_with_db(|spec| set_standby(spec, failover));
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Present));
+    world.converge();
+    world.report_pass("data", VolumeStage::Finished);
+    world.converge();
+    assert_eq!(standby(&world).node_id, "b");
+    world
+}
+
+fn standby(world: &World) -> Standby {
+    *world.volume("data").standby.unwrap()
+}
+
+#[test]
+fn passes_follow_the_interval_and_a_failure_keeps_the_copy() {
+    let mut world = world_with_standby("manual");
+    let captured_at = Some(world.now.into());
+    world.advance_secs(9);
+    assert_eq!(standby(&world).pass, None);
+
+    world.advance_secs(1);
+    for delay in [10, 20, 40] {
+        world.report_pass("data", VolumeStage::Failed);
+        world.converge();
+        world.advance_secs(delay - 1);
+        assert_eq!(standby(&world).pass, None);
+        world.advance_secs(1);
+    }
+    assert_eq!(standby(&world).captured_at, captured_at);
+    assert_eq!(standby(&world).error, "the last pass failed: disk full");
+
+    // The copy has only the writes from before the start of its pass.
+    let started_at = Some(world.now.into());
+    world.advance_secs(5);
+    world.report_pass("data", VolumeStage::Finished);
+    world.converge();
+    assert_eq!((standby(&world).captured_at, standby(&world).error.as_str()), (started_at, ""));
+}
+
+#[test]
+fn copy_goes_only_to_nodes_that_the_service_may_use() {
+    let mut world = world_with_standby("manual");
+    world.update_service("db", |spec| constrain(spec, "node.id!=b"));
+    world.converge();
+    assert_eq!((standby(&world).node_id.as_str(), standby(&world).captured_at), ("c", None));
+
+    world.update_service("db", |spec| constrain(spec, "node.id==a"));
+    world.converge();
+    assert_eq!((standby(&world).node_id.as_str(), standby(&world).pass), ("", None));
+    assert!(standby(&world).error.starts_with("no other active node"));
+}
+
+#[test]
+fn lost_standby_node_is_replaced_after_a_delay() {
+    let mut world = world_with_standby("manual");
+    world.set_node_state("b", NodeState::NodeDown);
+    world.advance_secs(599);
+    assert_eq!(standby(&world).node_id, "b");
+
+    world.advance_secs(1);
+    assert_eq!(standby(&world).node_id, "c");
+    world.assert_runs_on("db", "a");
+}
+
+#[test]
+fn automatic_failover_waits_for_the_lease_and_keeps_the_old_copy() {
+    let mut world = world_with_standby("auto");
+    let source = standby(&world).generation;
+    world.set_node_state("a", NodeState::NodeDown);
+    world.advance_secs(16);
+    assert_eq!(world.volume("data").node_id, "a");
+
+    world.advance_secs(2);
+    world.assert_runs_on("db", "b");
+    assert_eq!(world.volume("data").promoted_from.unwrap().generation, source);
+
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Present));
+    world.set_node_state("a", NodeState::NodeReady);
+    world.advance_secs(3 * 24 * 3600);
+    let retained = world.volume("data").retained;
+    let kept: Vec<_> = retained.iter().filter(|copy| !copy.expired).collect();
+    assert!(matches!(kept[..], [copy] if copy.node_id == "a" && copy.generation == 1), "{kept:?}");
+    world.assert_runs_on("db", "b");
+}
+
+#[test]
+fn automatic_failover_is_canceled_if_the_node_returns() {
+    let mut world = world_with_standby("auto");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.advance_secs(10);
+    world.set_node_state("a", NodeState::NodeReady);
+    world.advance_secs(30);
+
+    assert_eq!(world.phase("data"), VolumePhase::Canceled);
+    world.assert_runs_on("db", "a");
+}
+
+#[test]
+fn failover_is_not_automatic_unless_it_is_safe() {
+    type Prepare = fn(&mut World);
+    let cases: [(&str, Prepare, &str); 5] = [
+        ("manual", |_| {}, ""),
+        ("auto", |world| world.advance_secs(56), "max-loss is 1m10s"),
+        ("auto", |world| world.set_availability("b", NodeAvailability::Pause), "is not active"),
+        ("auto", |world| world.set_node_state("b", NodeState::NodeDown), "b is not ready"),
+        ("auto", |world| world.create_service("web", 1, with_volume), "web.1 is not a singleton"),
+    ];
+
+    for (failover, prepare, expected) in cases {
+        let mut world = world_with_standby(failover);
+        prepare(&mut world);
+        world.converge();
+        world.set_node_state("a", NodeState::NodeDown);
+        world.advance_secs(120);
+
+        let error = standby(&world).error;
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(
+            (world.volume("data").node_id.as_str(), world.volume("data").operation),
+            ("a", None)
+        );
+    }
+}
+
+#[test]
+fn rejected_copy_leaves_the_volume_on_its_node() {
+    let mut world = world_with_standby("auto");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.run_passes();
+    world.report_stage("data", VolumeStage::Failed);
+    world.advance_secs(30);
+    assert!(standby(&world).error.ends_with("the last attempt failed: disk full"));
+
+    world.set_node_state("a", NodeState::NodeReady);
+    world.advance_secs(60);
+    world.assert_runs_on("db", "a");
+}
+
+#[test]
+fn copy_outlives_its_service_while_the_volume_is_unavailable() {
+    let mut world = world_with_standby("manual");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.remove::<Service>("db");
+    world.advance_secs(3 * 24 * 3600);
+    assert!(standby(&world).captured_at.is_some());
+
+    world.set_node_state("a", NodeState::NodeReady);
+    world.converge();
+    assert_eq!(world.volume("data").standby, None);
+}
