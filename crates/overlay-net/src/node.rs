@@ -143,6 +143,8 @@ struct State {
     /// The requested ports of the routing mesh, including those that wait for an earlier owner.
     ingress_ports: Vec<IngressPort>,
     ingress_claims: BTreeMap<PortClaim, IngressClaim>,
+    /// The published IPv6 ports that a later owner has bound.
+    occupied_relays: BTreeSet<PortClaim>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,
     peer_claims: PeerClaims,

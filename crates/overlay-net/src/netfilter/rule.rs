@@ -91,6 +91,11 @@ impl Rule {
         self.load_daddr().not_equals(&address.octets())
     }
 
+    /// Matches packets of the IP protocol with this number to `port`.
+    pub fn protocol_dport(self, protocol: u8, port: u16) -> Self {
+        self.protocol(protocol.into()).dport(port)
+    }
+
     /// Matches UDP packets to `port`.
     pub fn udp_dport(self, port: u16) -> Self {
         self.protocol(libc::IPPROTO_UDP).dport(port)

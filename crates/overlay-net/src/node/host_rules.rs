@@ -33,6 +33,7 @@ impl NodeNet {
         self.update_forwarding(state).await?;
 
         let relays = state.relayed_ports();
+        state.occupied_relays.retain(|claim| relays.iter().any(|relay| relay.claim == *claim));
         if *self.inner.relays.borrow() != relays {
             self.inner.relays.send_replace(relays);
         }
@@ -139,6 +140,7 @@ impl State {
             has_ipv6_egress: self.forwarded_families().contains(&Family::Ipv6),
             restricted: self.forwarding.restricted(),
             lan_bridges: self.forwarding.lan_bridges(),
+            rejected_ipv6_ports: self.occupied_relays.clone(),
             gateways: self.reachable_gateway_aliases(),
             ..HostRules::default()
         };

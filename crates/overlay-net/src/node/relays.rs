@@ -13,7 +13,8 @@ use tokio::sync::watch;
 
 use super::NodeNet;
 use super::port_reservation::{AddressCheck, bind_socket};
-use crate::error::{Context, Result};
+use crate::change::Changes;
+use crate::error::{Context, NetError, Result};
 use crate::port_owner::PortClaim;
 use crate::table::Protocol;
 
@@ -32,6 +33,9 @@ impl NodeNet {
 
     /// Returns the socket on which a relay receives its clients, and the host's namespace, in which
     /// it connects to the target.
+    ///
+    /// If another program has bound the port since it was published, for example after a reboot, the
+    /// host rejects the port's traffic until a call succeeds.
     pub async fn open_relay_fds(&self, claim: PortClaim) -> Result<[OwnedFd; 2]> {
         let open = move || -> io::Result<[OwnedFd; 2]> {
             let socket = bind_socket(claim.socket_addr(), claim.protocol, AddressCheck::None)?;
@@ -40,6 +44,18 @@ impl NodeNet {
             }
             Ok([socket, File::open("/proc/thread-self/ns/net")?.into()])
         };
-        self.inner.host.links.ns().run(open).await?.context(|| format!("bind host port {claim}"))
+        let opened = self.inner.host.links.ns().run(open).await?;
+        let opened = opened.context(|| format!("bind host port {claim}"));
+
+        let mut state = self.inner.state.lock().await;
+        let is_changed = if opened.as_ref().is_err_and(NetError::is_address_in_use) {
+            state.occupied_relays.insert(claim)
+        } else {
+            opened.is_ok() && state.occupied_relays.remove(&claim)
+        };
+        if is_changed {
+            self.set_host_rules(&mut state, &mut Changes::default()).await?;
+        }
+        opened
     }
 }

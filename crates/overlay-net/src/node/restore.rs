@@ -1,7 +1,7 @@
 //! Opens the data plane, restores the state left by a previous daemon and removes resources that
 //! have no record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
@@ -61,6 +61,7 @@ impl NodeNet {
             reserved_ids: Vec::new(),
             ingress_ports,
             ingress_claims,
+            occupied_relays: BTreeSet::new(),
             peer_addresses: records.load_nodes().await?,
             peer_claims: records.load_peer_claims().await.into_iter().collect(),
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),

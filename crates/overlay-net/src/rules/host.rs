@@ -5,7 +5,7 @@ mod guard;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
@@ -17,6 +17,7 @@ use crate::netfilter::batch::{
     Batch, DataType, Element, ElementData, Hook, INET_PROTO, INET_SERVICE, IPV4_ADDR,
 };
 use crate::netfilter::rule::Rule;
+use crate::port_owner::PortClaim;
 use crate::table::{MAX_IDLE_SECS, Protocol};
 use crate::uplink;
 
@@ -43,6 +44,8 @@ const POSTROUTING: Hook = Hook {
     hook_number: libc::NF_INET_POST_ROUTING,
     priority: libc::NF_IP_PRI_NAT_SRC,
 };
+const INPUT: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
 const CLAMP: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_FORWARD, priority: libc::NF_IP_PRI_MANGLE };
 
@@ -64,6 +67,8 @@ pub(crate) struct HostRules {
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
     /// Ports on single addresses that are excluded from the wider entries of `ports`.
     pub exempt_ports: BTreeSet<PortKey>,
+    /// Published IPv6 ports whose traffic would otherwise reach a later owner.
+    pub rejected_ipv6_ports: BTreeSet<PortClaim>,
     /// Maps the gateway of each node-local network to the host address that receives its traffic.
     pub gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Maps the network-side end of an uplink to the source address of its egress, if that is not
@@ -108,11 +113,11 @@ impl HostRules {
         batch
     }
 
-    /// Replaces the IPv6 rules, which only serve egress. Published ports are relayed instead of
+    /// Replaces the IPv6 rules, which mainly serve egress. Published ports are relayed instead of
     /// translated.
     fn replace_ipv6_table(&self, batch: &mut Batch) {
         let is_restricted = self.restricted.contains(&Family::Ipv6);
-        if !self.has_ipv6_egress && !is_restricted {
+        if !self.has_ipv6_egress && !is_restricted && self.rejected_ipv6_ports.is_empty() {
             batch.delete_table();
             return;
         }
@@ -122,6 +127,10 @@ impl HostRules {
         add_mss_clamp_chain(batch);
         if is_restricted {
             guard::add_transit_chain(batch, &self.lan_bridges);
+        }
+
+        if !self.rejected_ipv6_ports.is_empty() {
+            add_rejection_chain(batch, &self.rejected_ipv6_ports);
         }
 
         batch.add_base_chain("postrouting", POSTROUTING);
@@ -204,6 +213,20 @@ fn dnat_by_port(rule: Rule, map: &str) -> Rule {
         .load_from_map(map)
         .ct_timeout(MAX_IDLE_POLICY)
         .dnat_to_loaded_with_port()
+}
+
+/// Rejects the traffic of IPv6 ports, each of which is on one address or on all.
+fn add_rejection_chain(batch: &mut Batch, ports: &BTreeSet<PortClaim>) {
+    batch.add_base_chain("occupied-ports", INPUT);
+    for claim in ports {
+        let mut rule = Rule::new().protocol_dport(claim.protocol.number(), claim.port);
+        if let IpAddr::V6(address) = claim.addresses.addr()
+            && !address.is_unspecified()
+        {
+            rule = rule.daddr6_is(address);
+        }
+        batch.add_rule("occupied-ports", &rule.reject6());
+    }
 }
 
 /// Clamps the TCP MSS to the route of each connection, which may be narrower than the default

@@ -18,6 +18,10 @@ impl Rule {
         self.payload(DESTINATION_ADDRESS)
     }
 
+    pub fn daddr6_is(self, address: Ipv6Addr) -> Self {
+        self.load_daddr6().equals(&address.octets())
+    }
+
     /// Loads the source and destination addresses as a concatenated set key.
     pub fn load_saddr6_daddr6(self) -> Self {
         self.payload(SOURCE_ADDRESS).payload_at(ADDRESS_REGISTERS, DESTINATION_ADDRESS)

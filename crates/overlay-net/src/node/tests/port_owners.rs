@@ -1,7 +1,7 @@
 //! Tests of overlapping claims on the ports of a node.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use super::harness::*;
 use crate::node::{NetConfig, NodeNet};
@@ -73,7 +73,7 @@ async fn later_service_port_takes_no_traffic_from_earlier_owners() {
     }
 
     local.set_nonblocking(true).unwrap();
-    let connect = || std::net::TcpStream::connect("127.0.0.1:7003");
+    let connect = || TcpStream::connect("127.0.0.1:7003");
     let _client = host.ns.run(connect).await.unwrap().unwrap();
     local.accept().expect("the process should keep its address");
 
@@ -129,4 +129,23 @@ async fn order_of_owners_outlives_a_reboot() {
 
     assert_eq!(responder(&cluster, underlay_address(0), 7000).await, "earlier");
     assert_eq!(responder(&cluster, underlay_address(0), 7001).await, "service");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn later_process_gets_no_traffic_of_an_ipv6_port() {
+    let cluster = host_with_service().await;
+    let host = &cluster.hosts[0];
+    let port = port_on("::/0", 7000);
+    host.net.set_ingress(vec![port.clone()]).await.unwrap();
+    let connect = async || host.ns.run(|| TcpStream::connect("[::1]:7000")).await.unwrap();
+
+    // The process binds the port before the relay does.
+    let process = host.ns.run(|| TcpListener::bind("[::1]:7000")).await.unwrap().unwrap();
+    host.net.open_relay_fds(port.claim()).await.unwrap_err();
+    assert_eq!(connect().await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+
+    drop(process);
+    let _relay = host.net.open_relay_fds(port.claim()).await.unwrap();
+    connect().await.unwrap();
 }
