@@ -73,7 +73,23 @@ fn populate(cluster: &Cluster, tasks: usize) {
 fn assert_populated(cluster: &Cluster, node: &str) {
     assert_eq!(cluster.ctl(node, &["secret", "ls", "--format", "{{.Name}}"]).ok(), "s3");
     assert_eq!(cluster.ctl(node, &["config", "ls", "--format", "{{.Name}}"]).ok(), "c3");
-    assert_eq!(cluster.ctl(node, &["service", "ls", "--format", "{{.Name}}"]).ok(), "s");
+    let services = cluster.ctl(node, &["service", "ls", "--format", "{{.Name}}"]).ok();
+    assert!(services.lines().any(|name| name == "s"), "{services}");
+}
+
+/// Starts the service `db` with a managed volume on w1, and returns the PID of its container.
+fn start_stateful(cluster: &Cluster) -> BTreeSet<u32> {
+    cluster.create_idle("db", "--mount src=db,dst=/data --constraint node.hostname==w1");
+    cluster.wait_running("m1", "db", 1);
+    container_pids_on(cluster, "db", &["w1"])
+}
+
+/// Waits until `volume ls` does or does not show that a volume waits for a node.
+fn wait_volume_awaits_node(cluster: &Cluster, node: &str, is_expected: bool) {
+    eventually(&format!("a volume waits for a node: {is_expected}"), || {
+        let volumes = cluster.ctl(node, &["volume", "ls"]).ok();
+        if volumes.contains("has not reconnected") == is_expected { Ok(()) } else { Err(volumes) }
+    });
 }
 
 /// Simulates the permanent loss of a manager: kills and disconnects it, and deletes its cluster
@@ -92,6 +108,7 @@ fn force_new_cluster_keeps_state_and_containers() {
     populate(&cluster, 4);
     let before = container_pids_on(&cluster, "s", &["m3", "w1"]);
     assert_eq!(before.len(), 2);
+    let stateful = start_stateful(&cluster);
     destroy_manager(&cluster, "m1");
     destroy_manager(&cluster, "m2");
     let error = cluster.ctl("m3", &["node", "ls"]).failure();
@@ -114,7 +131,11 @@ fn force_new_cluster_keeps_state_and_containers() {
     // The manager has a quorum again, and the worker has reconnected to it.
     cluster.create_service("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);
     cluster.wait_running("m3", "new", 2);
+
+    wait_volume_awaits_node(&cluster, "m3", true);
     cluster.ctl("m3", &["node", "rm", "m1", "m2"]).ok();
+    wait_volume_awaits_node(&cluster, "m3", false);
+    assert_eq!(container_pids_on(&cluster, "db", &["w1"]), stateful);
 }
 
 #[test]
@@ -178,6 +199,8 @@ fn save_snapshot(cluster: &Cluster, node: &str) -> (PathBuf, PathBuf) {
 fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     let cluster = Cluster::with_busybox(1, 1);
     populate(&cluster, 2);
+    start_stateful(&cluster);
+    let old_manager = cluster.ctl("m1", &["node", "inspect", "self", "--format", "{{.ID}}"]).ok();
     let (file, key) = save_snapshot(&cluster, "m1");
     let (name, key) = (file.display().to_string(), key.display().to_string());
     let mode = std::fs::metadata(&file).expect("snapshot file should exist").permissions().mode();
@@ -221,6 +244,15 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
     );
     let error = run_recover(&["--key-file", &key, "--yes"]).failure();
     assert!(error.contains("swarmd is already running on"), "{error}");
+
+    // The former manager could have received the volume after the snapshot.
+    wait_volume_awaits_node(&cluster, "m1", true);
+    eventually("the stateful task has stopped", || {
+        let pids = container_pids_on(&cluster, "db", &["w1"]);
+        if pids.is_empty() { Ok(()) } else { Err(format!("{pids:?}")) }
+    });
+    cluster.ctl("m1", &["node", "rm", "--force", &old_manager]).ok();
+    cluster.wait_running("m1", "db", 1);
 }
 
 #[test]

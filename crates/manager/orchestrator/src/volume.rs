@@ -147,7 +147,7 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Names the nodes that have not reported their volumes since recovery from a snapshot.
+/// Names the nodes that have not reported their volumes since the cluster was recovered.
 pub(crate) fn awaited_nodes_message(view: &View, name: &str) -> String {
     let mut hosts = view.all::<Node>().filter(|node| node.has_outdated_inventory());
     let first = hosts.next().map_or("unknown", Node::hostname);

@@ -198,10 +198,11 @@ pub fn restore(
     let view = amend_view(&recovered.view, UnixTime::from(now), |tx| {
         if recovered.saved_at.is_some() {
             cancel_volume_operations(tx, UnixTime::from(now))?;
+            stop_tasks_with_volumes(tx)?;
         }
         skip_volume_generations(tx, UnixTime::from(now))?;
         install_sole_manager(tx, new_manager, raft_id)?;
-        if recovered.saved_at.is_some() { await_inventories(tx) } else { reset_inventories(tx) }
+        await_inventories(tx)
     })?;
 
     let cluster =
@@ -253,8 +254,8 @@ fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), Ap
     Ok(())
 }
 
-/// Takes the managed volumes out of use until every node has reported its copies. Any node may have
-/// received a newer copy after the snapshot was saved.
+/// Keeps tasks from starting on managed volumes until every node has reported its copies. Any node
+/// may have received a newer copy with a commit that the recovered state lacks.
 fn await_inventories(tx: &mut Transaction) -> Result<(), ApiError> {
     let view = tx.view().clone();
     for volume in view.all::<Volume>() {
@@ -266,14 +267,17 @@ fn await_inventories(tx: &mut Transaction) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Allows the next inventory of each node to contain copies that the managers do not know. The
-/// volumes do not wait for it, because recovery from the loss of quorum must not stop containers.
-fn reset_inventories(tx: &mut Transaction) -> Result<(), ApiError> {
+/// Stops the tasks in a snapshot that use managed volumes. One may still run on a node that was
+/// unreachable when its volume was restored on another, and must not receive requests again.
+fn stop_tasks_with_volumes(tx: &mut Transaction) -> Result<(), ApiError> {
     let view = tx.view().clone();
-    for node in view.all::<Node>() {
-        if node.inventory_status() == InventoryStatus::Current {
-            let inventory_status = InventoryStatus::Unreported.into();
-            tx.update(Node { inventory_status, ..node.clone() })?;
+    for task in view.all::<Task>() {
+        if task.should_run() && !task.is_terminal() && !task.volumes.is_empty() {
+            tx.update(Task {
+                desired_state: TaskState::Shutdown.into(),
+                eviction_reason: "the cluster was recovered from a snapshot".into(),
+                ..task.clone()
+            })?;
         }
     }
     Ok(())

@@ -12,10 +12,10 @@ use swarm_manager::snapshot::recovery::{NewManager, RecoveredState};
 use crate::args::RecoverArgs;
 use crate::state::StateDir;
 
-/// Effect of recovery from a snapshot on managed volumes.
-const VOLUME_WARNING: &str = "their tasks stop until every node of the snapshot has reconnected or \
-    is removed; a volume that was moved to or restored on a node that joined later can return with \
-    older data or none, until that node joins again";
+/// Effect of a recovery on managed volumes.
+const VOLUME_WARNING: &str = "their tasks start only when every node has reconnected or is \
+    removed; a volume that was moved to or restored on a node that this state does not know can \
+    return with older data or none, until that node joins again";
 
 /// Formats the recovery plan as text.
 pub fn format_plan(
@@ -29,7 +29,7 @@ pub fn format_plan(
     write_field(&mut text, "From", &options.from.display().to_string());
     write_state(&mut text, recovered);
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
-    if recovered.saved_at.is_some() && recovered.view.count::<Volume>() > 0 {
+    if recovered.view.count::<Volume>() > 0 {
         write_field(&mut text, "Volumes", VOLUME_WARNING);
     }
 

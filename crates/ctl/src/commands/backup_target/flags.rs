@@ -30,7 +30,8 @@ pub struct TargetFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL")]
     cluster_snapshots: Option<bool>,
-    /// Allow a directory that is not on a network filesystem. Its backups are lost with the node
+    /// Allow a directory that is not on a network filesystem. Backups are then written to the
+    /// node's own disk if nothing is mounted there, and are lost with the node
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL")]
     local: Option<bool>,

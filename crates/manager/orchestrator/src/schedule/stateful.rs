@@ -119,7 +119,7 @@ impl StatefulScheduler<'_> {
             return false;
         }
 
-        // A volume that was created after the snapshot of a recovery must not start empty.
+        // A volume whose creation a recovery has undone must not start empty.
         if let Some(new) = claims.iter().find(|claim| pass.volume_by_name(&claim.name).is_none())
             && pass.all_nodes().any(Node::has_outdated_inventory)
         {

@@ -141,13 +141,13 @@ pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Vo
 }
 
 /// Replaces the tasks that are bound to a copy that is neither current nor being created, because
-/// the volume was abandoned or an operation ended without a commit. The tasks on the current copy
-/// also stop while another may be newer: their writes would be lost if the user chooses that one.
+/// the volume was abandoned or an operation ended without a commit. A conflict also stops the tasks
+/// on the current copy, whose writes would be lost if the user chooses the other one.
 pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &Id<Volume>) {
     let volume = pass.volume(volume_id);
     let stale = pass.tasks_of_volume(volume_id).filter(|task| {
         let has_copy = volume.is_some_and(|volume| {
-            let is_usable = uses_current_copy(task, volume) && !volume.is_in_doubt();
+            let is_usable = uses_current_copy(task, volume) && volume.conflicts.is_empty();
             is_usable || uses_staged_copy(task, volume)
         });
         is_live(task) && !has_copy
@@ -166,9 +166,6 @@ fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
     let generation = bound_generation(task, volume);
     if !volume.conflicts.is_empty() {
         return format!("volume {name} has conflicting copies");
-    }
-    if volume.awaits_inventories {
-        return format!("volume {name} may be outdated, because the cluster was recovered");
     }
 
     let origin = volume.history.iter().rfind(|op| Some(op.generation) == generation);

@@ -263,3 +263,20 @@ fn new_volume_waits_for_the_inventories_after_a_recovery() {
     world.converge();
     world.assert_runs_on("db", "b");
 }
+
+#[test]
+fn running_task_continues_but_none_starts_while_inventories_are_awaited() {
+    let mut world = world_with_db(|_| {});
+    world.edit::<Node>("b", |node| node.set_inventory_status(InventoryStatus::Outdated));
+    world.edit_volume("data", |volume| volume.awaits_inventories = true);
+    world.converge();
+    world.assert_runs_on("db", "a");
+
+    world.report_state(&world.active_tasks("db")[0].id, TaskState::Failed);
+    world.advance_secs(60);
+    assert!(world.pending_message("db").contains("node b has not reconnected"));
+
+    world.remove::<Node>("b");
+    world.advance_secs(60);
+    world.assert_runs_on("db", "a");
+}

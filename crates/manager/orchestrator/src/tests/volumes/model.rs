@@ -247,7 +247,7 @@ impl Model {
         self.snapshot = None;
     }
 
-    /// Recovers the snapshot as a manager does. The tasks in it resume if their copy is active.
+    /// Recovers the snapshot as a manager does.
     fn recover(&mut self) {
         let Some(snapshot) = self.snapshot.clone() else { return };
         let states = NODES.map(|node| self.world.get_node(node).status.unwrap().state());
@@ -269,6 +269,12 @@ impl Model {
             volume.awaits_inventories = true;
         });
 
+        for task in snapshot.all::<Task>().filter(|t| t.should_run() && !t.volumes.is_empty()) {
+            self.world.edit::<Task>(&task.id, |task| {
+                task.desired_state = TaskState::Shutdown.into();
+                task.eviction_reason = "recovered".into();
+            });
+        }
         for (node, state) in NODES.into_iter().zip(states) {
             self.world.set_node_state(node, state);
             self.world.edit::<Node>(node, |n| n.set_inventory_status(InventoryStatus::Outdated));
