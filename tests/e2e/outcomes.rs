@@ -67,7 +67,7 @@ fn deployments_and_applications_report_their_failures() {
 }
 
 fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
-    f.release("httpd -f -p 80", "2m").ok();
+    f.release("httpd -p 9090; httpd -f -p 80", "2m").ok();
     eventually("the port is served", || {
         let outcome = f.ctl("doctor shop");
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stdout) }
@@ -85,7 +85,9 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     assert_eq!(f.ctl("service logs --until 1h shop_web").ok(), "");
 
     // The start takes longer than a task waits for a port that may be unused.
-    f.release("sleep 7; httpd -f -p 80", "2m").ok();
+    let slow = f.release("sleep 7; httpd -f -p 80", "2m");
+    assert!(slow.stderr.contains("does not listen on the internal port 9090"), "{}", slow.stderr);
+    slow.ok();
     f.ctl("stack rollback -q shop").ok();
     let history = f.ctl("stack history --format '{{.Action}}: {{.Result}}' shop").ok();
     assert_eq!(

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::time::to_std;
 use crate::{
     ContainerSpec, ListeningSockets, PortConfig, Protocol, Service, Task, TaskState, defaults,
-    route,
+    route, slot,
 };
 
 /// Container label that replaces the ports that an update requires of a new task. Its value is a
@@ -15,6 +16,9 @@ use crate::{
 pub const LABEL: &str = "swarm.ready-ports";
 /// Maximum number of ports in the label.
 const MAX_LABEL_PORTS: usize = 16;
+/// The range from which Linux selects a port by default if a program asks for any.
+const EPHEMERAL_PORTS: RangeInclusive<ContainerPort> =
+    ContainerPort::Tcp(32768)..=ContainerPort::Tcp(60999);
 
 /// A port in a task's network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,6 +173,47 @@ impl Service {
         let mut ports = self.routed_ports();
         ports.extend(self.ports().iter().filter_map(ContainerPort::target_of));
         ports
+    }
+
+    /// Returns a warning about the ports of a deployment that has converged. `tasks` includes the
+    /// replaced ones.
+    pub fn port_warning(&self, tasks: &[&Task]) -> Option<String> {
+        let warning = match self.closed_port(tasks.iter().copied()) {
+            Some(closed) => format!("{closed}; unless it is still starting, {}", closed.remedy()),
+            None => self.lost_internal_port(tasks)?,
+        };
+        Some(warning)
+    }
+
+    /// Describes an internal port that an update has closed. A service with public ports may give
+    /// up the others, which are often for metrics or debugging.
+    fn lost_internal_port(&self, tasks: &[&Task]) -> Option<String> {
+        let has_label = self.task_spec()?.container.as_ref()?.labels.contains_key(LABEL);
+        let has_old_task = tasks.iter().any(|task| !self.is_current_task(task));
+        if has_label || !has_old_task || self.public_ports().is_empty() {
+            return None;
+        }
+
+        for in_slot in slot::group(tasks.iter().copied()).values() {
+            let mut have_run = in_slot.iter().filter(|task| task.running_since.is_some());
+            let (Some(new), Some(old)) = (have_run.next(), have_run.next()) else { continue };
+            let (Some(now), Some(before)) = (new.listening(), old.listening()) else { continue };
+            if new.state() != TaskState::Running || self.is_current_task(old) {
+                continue;
+            }
+
+            let internal = &before.open_ports() - &old.public_ports();
+            let mut fixed = internal.into_iter().filter(|port| !EPHEMERAL_PORTS.contains(port));
+            if let Some(port) = fixed.find(|port| now.rejects(*port)) {
+                return Some(format!(
+                    "{} does not listen on the internal port {port} of the task that it has \
+                     replaced: it listens on {}",
+                    new.slot_name(),
+                    now.describe()
+                ));
+            }
+        }
+        None
     }
 
     /// Returns a public port that one of `tasks` is known to reject, from the lowest such slot.

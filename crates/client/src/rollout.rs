@@ -136,19 +136,20 @@ impl Waiter {
     }
 
     /// Returns a warning for each service that has converged, but does not listen on a port that it
-    /// publishes or routes to.
+    /// publishes or routes to, or that its previous version served.
     pub fn closed_port_warnings(&self) -> Vec<String> {
-        let tasks_by_service = current_tasks_by_service(&self.cache);
+        let mut tasks_by_service: HashMap<&str, Vec<&Task>> = HashMap::new();
+        for task in self.cache.tasks.values() {
+            tasks_by_service.entry(&task.service_id).or_default().push(task);
+        }
 
         let mut warnings = Vec::new();
         for rollout in self.rollouts.iter().filter(|entry| entry.progress.status == Status::Done) {
             let id = rollout.target.service_id.as_str();
             if let Some(service) = self.cache.services.get(id)
                 && let Some(tasks) = tasks_by_service.get(id)
-                && let Some(closed) = service.closed_port(tasks.iter().copied())
             {
-                let remedy = closed.remedy();
-                warnings.push(format!("{closed}; unless it is still starting, {remedy}"));
+                warnings.extend(service.port_warning(tasks));
             }
         }
         warnings

@@ -25,7 +25,7 @@ use swarm_raft_store::{Change, Store, StoreError, View};
 
 use super::{manifest, revision, sync_status};
 use crate::status::crash_loop;
-use crate::status::outcome::{of_rolled_back, of_service};
+use crate::status::outcome::{of_rolled_back, of_service, port_warning};
 
 /// Time after its success in which a crash loop still makes a revision fail. The monitor period is
 /// too short for an application that crashes after its first requests.
@@ -118,7 +118,7 @@ fn late_outcome(
     let mut has_closed_port = false;
     for declared in &manifest.services {
         let Some(service) = view.by_name::<Service>(declared.name()) else { continue };
-        has_closed_port |= service.closed_port(view.tasks_by_service(service.id())).is_some();
+        has_closed_port |= port_warning(view, service).is_some();
 
         if is_on_probation(latest, now) && crash_loop::find(view, service, now).is_some() {
             let outcome = of_member(view, declared, now);

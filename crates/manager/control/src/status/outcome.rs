@@ -43,9 +43,7 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
     let finished_at = monitored_until(view, service);
     if has_converged && finished_at.is_none_or(|time| time <= now) {
         let finished_at = finished_at.map(Into::into);
-        // As in Docker, a service may publish a port that it does not use.
-        let closed = service.closed_port(view.tasks_by_service(service.id()));
-        let reason = closed.map(|closed| closed.to_string()).unwrap_or_default();
+        let reason = port_warning(view, service).unwrap_or_default();
         return DeployOutcome {
             finished_at,
             reason,
@@ -56,6 +54,13 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
     let error = status.errors.into_iter().next();
     let reason = error.map_or(rollout.reason, |error| error.message);
     DeployOutcome { reason, ..DeployOutcome::new(DeployResult::Deploying) }
+}
+
+/// Returns a warning about a closed port, which does not fail a deployment. As in Docker, a service
+/// may publish a port that it does not use.
+pub fn port_warning(view: &View, service: &Service) -> Option<String> {
+    let tasks: Vec<&Task> = view.tasks_by_service(service.id()).collect();
+    service.port_warning(&tasks)
 }
 
 /// Like [`of_service`], for the service's history. A success has a time only if the service still
