@@ -42,6 +42,8 @@ pub struct SecretFile {
     pub target: PathBuf,
     /// Path on the tmpfs.
     pub source: PathBuf,
+    /// Whether its mode has an execute bit, like that of an entrypoint script.
+    pub is_executable: bool,
 }
 
 /// Reads the secret variables, which precede the files.
@@ -96,7 +98,8 @@ pub fn mount(
         let path = dir.join(files.len().to_string());
         write(&path, &header, &data)
             .with_context(|| format!("failed to write file for {}", header.target.display()))?;
-        files.push(SecretFile { target: header.target, source: path });
+        let is_executable = header.mode & 0o111 != 0;
+        files.push(SecretFile { target: header.target, source: path, is_executable });
     }
 
     if is_mounted {
@@ -134,8 +137,9 @@ fn write_env(path: &Path, env: &SecretEnv) -> std::io::Result<()> {
     file.write_all(&Zeroizing::new(serde_json::to_vec(&*env.0)?))
 }
 
+/// Returns flags without `noexec`, which is set on the mount of each file that is not executable.
 fn tmpfs_flags() -> MsFlags {
-    MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC
+    MsFlags::MS_NOSUID | MsFlags::MS_NODEV
 }
 
 fn mount_tmpfs(dir: &Path) -> Result<(), OperationError> {

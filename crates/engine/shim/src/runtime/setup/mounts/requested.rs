@@ -161,8 +161,12 @@ impl Mount {
     }
 
     fn secret(file: SecretFile) -> Self {
+        let mut flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
+        if file.is_executable {
+            flags &= !libc::MOUNT_ATTR_NOEXEC;
+        }
+
         // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
-        let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
         let attributes = Attributes { flags, private: true, ..Attributes::default() };
         Self {
             target: file.target,
