@@ -84,6 +84,7 @@ fn stacks_follow_repositories_over_http_and_ssh() {
             polling_survives_broken_commit_force_push_and_outage,
             rollback_suspends_and_drift_is_repaired,
             ssh_repository_is_built,
+            directory_of_repository_is_mounted,
             hostile_repository_changes_nothing,
         ]
     );
@@ -152,6 +153,22 @@ fn ssh_repository_is_built(f: &Fixture) {
     f.ctl(&follow("known_hosts", "-d")).ok();
     f.wait_state("m1", "app", "synced", &commit);
     f.cluster.wait_logged("m1", "app_web", "built from git");
+}
+
+fn directory_of_repository_is_mounted(f: &Fixture) {
+    f.git.write("site/www/pages/empty", "");
+    f.git.write("site/www/list", "#!/bin/sh\necho $(find /srv -type f -size 0) $(ls /srv)\n");
+    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(f.git.path("site/www/list"), executable).unwrap();
+    f.git.write("site/Dockerfile", "FROM busybox\nRUN mkdir -p /srv && touch /srv/hidden\n");
+    let service = "build: ., init: true, command: sh -c '/srv/list; exec sleep 1000'";
+    let compose = format!("services: {{web: {{{service}, volumes: ['./www:/srv:ro']}}}}");
+    let commit = f.git.push("site", &compose);
+
+    f.ctl(&f.follow("site", "-d --credentials git")).ok();
+
+    f.wait_state("m1", "site", "synced", &commit);
+    f.cluster.wait_logged("m1", "site_web", "/srv/pages/empty list pages");
 }
 
 fn hostile_repository_changes_nothing(f: &Fixture) {

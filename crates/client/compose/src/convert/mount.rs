@@ -24,6 +24,7 @@ impl<'a> Converter<'a> {
         let node_loss = self.node_loss(service);
         for item in self.report.list_items(service, "volumes") {
             if self.is_repository_mount(&item) {
+                mounts.extend(self.repository_directory_mount(&item));
                 continue;
             }
 

@@ -1,12 +1,17 @@
 //! Conversion of read-only bind mounts of a repository's files to configs.
 //!
 //! No node has a checkout of a followed repository, so `./nginx.conf:/etc/nginx/nginx.conf:ro`
-//! cannot be a bind mount. A config puts the same data at the same path, on any node.
+//! cannot be a bind mount. A config puts the same data at the same path, on any node. A directory
+//! becomes one config for each file, in a tmpfs that hides the image's files as a bind mount would.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use swarm_api::{Annotations, ConfigReference, ConfigSpec, FileTarget, defaults, id, limits};
+use swarm_api::mount::Type;
+use swarm_api::{
+    Annotations, ConfigReference, ConfigSpec, FileTarget, Mount, defaults, id, limits,
+};
 
 use super::Converter;
 use crate::diagnostic::{Diagnostic, Position};
@@ -17,6 +22,14 @@ use crate::view::View;
 const EXECUTABLE_BITS: u32 = 0o111;
 /// Maximum number of characters of a file name in the name of its config.
 const MAX_NAME_CHARS: usize = 16;
+/// Maximum number of files and directories beneath a mounted directory. Each file is an object in
+/// the store and a mount in each task. The limit also ends a loop of symbolic links.
+const MAX_ENTRIES: usize = 200;
+/// Size of the tmpfs of a directory, which holds only the mount points of its files.
+const DIRECTORY_SIZE_BYTES: i64 = 64 << 10;
+const DIRECTORY_MODE: u32 = 0o755;
+/// Template that expands to an empty file, because the data of a config cannot be empty.
+const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
 
 /// A config that holds a file of the repository, and the position of its first mount.
 pub type RepositoryFile = (StackConfig, Position);
@@ -34,6 +47,21 @@ impl<'a> Converter<'a> {
             && item.get("read_only").is_some_and(|view| view.boolean() == Ok(true))
     }
 
+    /// Returns the tmpfs for a repository mount, if its source is a directory. Errors are left to
+    /// [`Self::repository_file_references`].
+    pub fn repository_directory_mount(&self, item: &View<'a>) -> Option<Mount> {
+        let (source, target) = self.source_and_target(item).ok()?;
+
+        // A read-only tmpfs could not hold the mount points. The files themselves are read-only.
+        self.is_directory(&source).then(|| Mount {
+            r#type: Type::Tmpfs.into(),
+            target,
+            tmpfs_size_bytes: DIRECTORY_SIZE_BYTES,
+            tmpfs_mode: DIRECTORY_MODE,
+            ..Mount::default()
+        })
+    }
+
     /// Returns the references that replace the service's mounts of repository files.
     pub fn repository_file_references(&mut self, service: &View<'a>) -> Vec<ConfigReference> {
         let mut references = Vec::new();
@@ -42,39 +70,100 @@ impl<'a> Converter<'a> {
         // The conversion of the mounts reports a value that is not a list.
         for item in volumes.items().unwrap_or_default() {
             if self.is_repository_mount(&item) {
-                let reference = self.repository_file_reference(&item);
-                references.extend(self.report.ok_or_record(reference));
+                let files = self.convert_repository_mount(&item);
+                references.extend(self.report.ok_or_record(files).unwrap_or_default());
             }
         }
         references
     }
 
-    fn repository_file_reference(
+    fn convert_repository_mount(
         &mut self,
         item: &View<'a>,
-    ) -> Result<ConfigReference, Diagnostic> {
-        let path = self.context.resolve_path(item.required("source")?.str()?);
-        let target = super::mount::parse_target(&item.required("target")?)?;
-        let unusable = |reason: String| {
-            item.error(format!("failed to mount {} of the repository: {reason}", path.display()))
+    ) -> Result<Vec<ConfigReference>, Diagnostic> {
+        let (source, target) = self.source_and_target(item)?;
+        let unusable = |path: &Path, error: io::Error| {
+            item.error(format!("failed to mount {} of the repository: {error}", path.display()))
         };
 
-        let data = self.context.read_bytes(&path, limits::CONFIG_SIZE_LIMIT - 1);
-        let data = data.map_err(|error| unusable(error.to_string()))?;
-        if data.is_empty() {
-            return Err(unusable("the file is empty".to_owned()));
+        let files = self.list_files(&source, target).map_err(|error| unusable(&source, error))?;
+        let mut references = Vec::new();
+        for (path, target) in files {
+            let reference = self.add_repository_file(&path, target, &item.node.position);
+            references.push(reference.map_err(|error| unusable(&path, error))?);
         }
-        let metadata = self.context.access.host_path(&path).and_then(std::fs::metadata);
+        Ok(references)
+    }
+
+    fn source_and_target(&self, item: &View<'a>) -> Result<(PathBuf, String), Diagnostic> {
+        let source = self.context.resolve_path(item.required("source")?.str()?);
+        Ok((source, super::mount::parse_target(&item.required("target")?)?))
+    }
+
+    fn is_directory(&self, path: &Path) -> bool {
+        self.context.access.host_path(path).is_ok_and(|host_path| host_path.is_dir())
+    }
+
+    /// Returns the path and the target of each file at or beneath `source`, sorted by path.
+    fn list_files(&self, source: &Path, target: String) -> io::Result<Vec<(PathBuf, String)>> {
+        let mut files = Vec::new();
+        let mut pending = vec![(source.to_owned(), target)];
+        let mut entry_count = 0;
+
+        while let Some((path, target)) = pending.pop() {
+            // Each entry is resolved again, so that a symbolic link cannot leave the checkout.
+            if !self.is_directory(&path) {
+                files.push((path, target));
+                continue;
+            }
+
+            for entry in fs::read_dir(self.context.access.host_path(&path)?)? {
+                let Ok(name) = entry?.file_name().into_string() else {
+                    return Err(io::Error::other("a file name is not valid UTF-8"));
+                };
+                if name == ".git" {
+                    continue;
+                }
+
+                entry_count += 1;
+                if entry_count > MAX_ENTRIES {
+                    return Err(io::Error::other(format!(
+                        "it has more than {MAX_ENTRIES} entries: copy it into an image with 'build'"
+                    )));
+                }
+                let entry_target = format!("{}/{name}", target.trim_end_matches('/'));
+                pending.push((path.join(name), entry_target));
+            }
+        }
+
+        files.sort();
+        Ok(files)
+    }
+
+    /// Declares the config that holds a file, and returns a reference that mounts it at `target`.
+    fn add_repository_file(
+        &mut self,
+        path: &Path,
+        target: String,
+        position: &Position,
+    ) -> io::Result<ConfigReference> {
+        let data = self.context.read_bytes(path, limits::CONFIG_SIZE_LIMIT - 1)?;
+        let metadata = self.context.access.host_path(path).and_then(fs::metadata);
         let executable = metadata.map_or(0, |file| file.permissions().mode() & EXECUTABLE_BITS);
 
-        let key = config_key(&path);
+        let key = config_key(path);
         let name = super::scoped_name(self.stack, &key, None);
         if !self.repository_files.iter().any(|(config, _)| config.key == key) {
             let labels = [(NAMESPACE_LABEL.to_owned(), self.stack.to_owned())].into();
             let annotations = Some(Annotations { name: name.clone(), labels });
-            let spec = ConfigSpec { annotations, data, ..ConfigSpec::default() };
+            let mut spec = ConfigSpec { annotations, data, ..ConfigSpec::default() };
+            if spec.data.is_empty() {
+                spec.data = EMPTY_TEMPLATE.into();
+                spec.template_driver = swarm_template::DRIVER.into();
+            }
+
             let config = StackConfig { key, name: name.clone(), external: false, spec };
-            self.repository_files.push((config, item.node.position.clone()));
+            self.repository_files.push((config, position.clone()));
         }
 
         let mode = defaults::FILE_MODE | executable;

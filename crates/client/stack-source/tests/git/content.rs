@@ -162,9 +162,15 @@ async fn read_only_file_of_a_submodule_becomes_a_config() {
     assert!(container.mounts.is_empty());
     assert_eq!(container.configs[0].file.as_ref().unwrap().name, "/etc/site.conf");
 
+    for (directory, destination) in [("leak", "/etc"), ("loop", ".")] {
+        std::fs::create_dir(origin.path().join(directory)).unwrap();
+        std::os::unix::fs::symlink(destination, origin.path().join(directory).join("link"))
+            .unwrap();
+    }
     for (mount, expected) in [
         ("./site.conf:/a", "must be absolute"),
-        ("./vendor:/a:ro", "found a directory"),
+        ("./leak:/a:ro", "outside the checkout"),
+        ("./loop:/a:ro", "too many levels"),
         ("../../etc/passwd:/a:ro", "outside the checkout"),
     ] {
         origin.commit(&[("compose.yaml", &mounting(mount))]);
