@@ -63,6 +63,11 @@ impl Clock {
     /// Returns the time that decides whether data is old enough to be deleted. It ignores a forward
     /// step for a day, so that a clock that is briefly a year ahead deletes nothing.
     pub fn retention_time(&self) -> UnixTime {
+        self.accepted_time().min(self.now())
+    }
+
+    /// Returns the time without the steps, in either direction, that have lasted less than a day.
+    pub fn accepted_time(&self) -> UnixTime {
         self.checkpoint().accepted
     }
 
@@ -70,11 +75,11 @@ impl Clock {
     pub fn checkpoint(&self) -> Checkpoint {
         match self.steps {
             Some(steps) => steps.lock().update(self.now(), Instant::now()),
-            None => Checkpoint { accepted: self.now(), ahead_for: None },
+            None => Checkpoint { accepted: self.now(), step_age: None },
         }
     }
 
-    /// Makes [`Self::retention_time`] treat the time since `checkpoint` as a forward step, unless
+    /// Makes [`Self::accepted_time`] treat the time since `checkpoint` as a step, unless
     /// it is as short as a reboot.
     pub fn resume(&self, checkpoint: Checkpoint) {
         if let Some(steps) = self.steps {

@@ -342,8 +342,8 @@ impl Runner {
         };
 
         let now = queued_at.min(steady.end);
-        let retention_time = self.clock.retention_time();
-        self.cache.observed_time = Some(ObservedTime { steady, retention_time });
+        let accepted = self.clock.accepted_time();
+        self.cache.observed_time = Some(ObservedTime { steady, accepted });
         now
     }
 

@@ -21,7 +21,7 @@ const FILE: &str = "clock.json";
 struct Stored {
     /// Nanoseconds since the Unix epoch.
     accepted: i64,
-    ahead_for: Option<Duration>,
+    step_age: Option<Duration>,
 }
 
 /// Continues from the stored checkpoint. A node that has none, because it has just joined, relies
@@ -32,7 +32,7 @@ pub(super) fn resume(state_dir: &StateDir, issued_at: SystemTime) {
         None
     });
 
-    let fallback = Checkpoint { accepted: issued_at.into(), ahead_for: None };
+    let fallback = Checkpoint { accepted: issued_at.into(), step_age: None };
     Clock::system().resume(stored.unwrap_or(fallback));
 }
 
@@ -54,12 +54,12 @@ pub(super) async fn store_checkpoints(state_dir: StateDir, cancel: CancellationT
 
 fn load(dir: &Path) -> io::Result<Option<Checkpoint>> {
     let Some(bytes) = file::read(&dir.join(FILE))? else { return Ok(None) };
-    let Stored { accepted, ahead_for } = serde_json::from_slice(&bytes)?;
-    Ok(Some(Checkpoint { accepted: UnixTime::from_nanos(accepted), ahead_for }))
+    let Stored { accepted, step_age } = serde_json::from_slice(&bytes)?;
+    Ok(Some(Checkpoint { accepted: UnixTime::from_nanos(accepted), step_age }))
 }
 
 fn save(dir: &Path, checkpoint: Checkpoint) -> io::Result<()> {
-    let Checkpoint { accepted, ahead_for } = checkpoint;
-    let stored = Stored { accepted: accepted.as_nanos(), ahead_for };
+    let Checkpoint { accepted, step_age } = checkpoint;
+    let stored = Stored { accepted: accepted.as_nanos(), step_age };
     file::write(dir, FILE, &serde_json::to_vec(&stored)?)
 }

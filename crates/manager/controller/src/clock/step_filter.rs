@@ -1,5 +1,5 @@
-//! Follows a wall clock, but accepts a forward step only after it has lasted for a day. The time
-//! for which the daemon was not running counts as such a step, because nothing has observed it.
+//! Follows a wall clock, but accepts a step only after it has lasted for a day. The time for which
+//! the daemon was not running counts as a step, because nothing has observed it.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use swarm_api::time::UnixTime;
 
 use super::STEP_TOLERANCE;
 
-/// Time after which a forward step that was not undone is accepted as a correction.
+/// Time after which a step that was not undone is accepted as a correction.
 const STEP_PROBATION: Duration = Duration::from_secs(24 * 3600);
 /// Interval at which a daemon must store a [`Checkpoint`].
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -17,10 +17,10 @@ const RESTART_TOLERANCE: Duration = Duration::from_secs(15 * 60);
 /// The state of a clock that a daemon must remember across a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// A time that has certainly been reached.
+    /// The time without the unconfirmed step, if any.
     pub accepted: UnixTime,
-    /// Time for which the clock has been observed to be ahead of `accepted`, if it is.
-    pub ahead_for: Option<Duration>,
+    /// Time for which the clock has been observed to differ from `accepted`, if it does.
+    pub step_age: Option<Duration>,
 }
 
 pub(super) struct StepFilter {
@@ -31,12 +31,12 @@ pub(super) struct StepFilter {
 impl StepFilter {
     /// Creates a filter that accepts `time`, which was read at `now`.
     pub(super) fn new(time: UnixTime, now: Instant) -> Self {
-        Self { state: Checkpoint { accepted: time, ahead_for: None }, updated_at: now }
+        Self { state: Checkpoint { accepted: time, step_age: None }, updated_at: now }
     }
 
     /// Continues from the `checkpoint` of an earlier process.
     pub(super) fn resume(checkpoint: Checkpoint, time: UnixTime, now: Instant) -> Self {
-        if time <= checkpoint.accepted + RESTART_TOLERANCE {
+        if distance(time, checkpoint.accepted) <= RESTART_TOLERANCE {
             return Self::new(time, now);
         }
         Self { state: checkpoint, updated_at: now }
@@ -46,14 +46,18 @@ impl StepFilter {
     pub(super) fn update(&mut self, time: UnixTime, now: Instant) -> Checkpoint {
         let elapsed = now.saturating_duration_since(self.updated_at);
         let expected = self.state.accepted + elapsed;
-        let ahead_for = self.state.ahead_for.map_or(Duration::ZERO, |d| d.saturating_add(elapsed));
+        let step_age = self.state.step_age.map_or(Duration::ZERO, |d| d.saturating_add(elapsed));
 
         *self = Self::new(time, now);
-        if time > expected + STEP_TOLERANCE && ahead_for < STEP_PROBATION {
-            self.state = Checkpoint { accepted: expected, ahead_for: Some(ahead_for) };
+        if distance(time, expected) > STEP_TOLERANCE && step_age < STEP_PROBATION {
+            self.state = Checkpoint { accepted: expected, step_age: Some(step_age) };
         }
         self.state
     }
+}
+
+fn distance(a: UnixTime, b: UnixTime) -> Duration {
+    a.max(b).saturating_duration_since(a.min(b))
 }
 
 #[cfg(test)]
@@ -81,7 +85,7 @@ mod tests {
 
     #[test]
     fn restarts_neither_end_nor_extend_the_probation() {
-        let mut checkpoint = Checkpoint { accepted: START, ahead_for: None };
+        let mut checkpoint = Checkpoint { accepted: START, step_age: None };
         let mut time = START + HOUR * 9000;
         let mut run_for_ten_hours = || {
             let start = Instant::now();
@@ -98,8 +102,16 @@ mod tests {
     }
 
     #[test]
+    fn clock_that_is_behind_at_the_start_is_not_accepted() {
+        let checkpoint = Checkpoint { accepted: START, step_age: None };
+        let now = Instant::now();
+        let mut filter = StepFilter::resume(checkpoint, START - HOUR * 30, now);
+        assert_eq!(filter.update(START - HOUR * 29, now + HOUR).accepted, START + HOUR);
+    }
+
+    #[test]
     fn reboot_is_no_step() {
-        let checkpoint = Checkpoint { accepted: START, ahead_for: None };
+        let checkpoint = Checkpoint { accepted: START, step_age: None };
         let time = START + CHECKPOINT_INTERVAL * 2;
         let now = Instant::now();
         assert_eq!(StepFilter::resume(checkpoint, time, now).update(time, now).accepted, time);

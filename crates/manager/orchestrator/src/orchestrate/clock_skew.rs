@@ -11,7 +11,8 @@ use std::time::Duration;
 use prost_types::Timestamp;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, Service};
+use swarm_api::volume::RETENTION_PERIOD;
+use swarm_api::{Node, Service, Volume};
 
 use crate::pass::Pass;
 use crate::slot::node_condition::NodeCondition;
@@ -21,22 +22,40 @@ use crate::slot::status_time;
 const MAX_SKEW: Duration = Duration::from_secs(1);
 /// Longest wait for a retention deadline while the clock is ahead, which can end at any time.
 const RETENTION_RECHECK: Duration = Duration::from_secs(3600);
+/// Largest amount by which a clock that is behind may shorten the retention of a volume copy.
+const MAX_RETENTION_ERROR: Duration = Duration::from_secs(15 * 60);
 
 /// The facts that the leader's monotonic clock confirms about its wall clock.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedTime {
     /// From the start of the reconciler or the last step, until after the pass's view was taken.
     pub(crate) steady: Range<UnixTime>,
-    /// The result of `Clock::retention_time`.
-    pub(crate) retention_time: UnixTime,
+    /// The result of `Clock::accepted_time`.
+    pub(crate) accepted: UnixTime,
 }
 
 /// Returns the time at which data that is retained until `deadline` may be deleted, or else a time
 /// in the future at which to ask again.
 pub(crate) fn retention_deadline(pass: &Pass<'_>, deadline: UnixTime) -> UnixTime {
     let Some(observed) = &pass.cache.observed_time else { return deadline };
-    let step = pass.now.saturating_duration_since(observed.retention_time);
+    let step = pass.now.saturating_duration_since(observed.accepted);
     if step.is_zero() { deadline } else { (deadline + step).min(pass.now + RETENTION_RECHECK) }
+}
+
+/// Gives a whole retention period to each copy that may have been retired by a clock that is
+/// behind. A leader with the right time would otherwise delete it early.
+pub(crate) fn correct_retention(pass: &Pass<'_>, volume: &mut Volume) {
+    let Some(observed) = &pass.cache.observed_time else { return };
+    let present = observed.steady.end;
+    if observed.accepted <= present + MAX_RETENTION_ERROR {
+        return;
+    }
+
+    for copy in volume.retained.iter_mut().filter(|copy| !copy.expired) {
+        if copy.expires_at.is_some_and(|time| UnixTime::from(time) <= present + RETENTION_PERIOD) {
+            copy.expires_at = Some((observed.accepted + RETENTION_PERIOD).into());
+        }
+    }
 }
 
 /// Returns the time from which to wait for a lease that was last renewed at `stored`. The node

@@ -7,12 +7,14 @@ use std::time::{Duration, SystemTime};
 
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
+use swarm_api::volume::RETENTION_PERIOD;
 use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::run_with_clock;
+use crate::orchestrate::clock_skew::ObservedTime;
+use crate::{PassCache, compute_scoped_plan, run_with_clock};
 
 /// Returns a clock that follows Tokio's time.
 fn clock() -> Clock {
@@ -131,6 +133,31 @@ async fn backward_step_does_not_extend_the_wait_for_an_unkillable_task() {
     world.run_passes();
 
     assert_eq!(seconds_until_replaced(&world, &old, -3600).await, 70);
+}
+
+#[test]
+fn copy_that_is_retired_while_the_clock_is_behind_keeps_its_retention() {
+    let world = World::new(&["a"]);
+    let retained = vec![swarm_api::RetainedCopy::new("a".into(), 1, world.now)];
+    world.create(swarm_api::Volume {
+        id: "data".into(),
+        annotations: annotations("data"),
+        generation: 2,
+        retained,
+        ..Default::default()
+    });
+
+    let accepted = world.now + 2 * RETENTION_PERIOD;
+    let result = world.store.transact(world.now, |tx| {
+        let mut cache = PassCache::new(tx.view());
+        cache.observed_time = Some(ObservedTime { steady: world.now..world.now, accepted });
+        compute_scoped_plan(&cache, world.now, &mut String::new, &Scope::full()).apply(tx)
+    });
+    block_on(result).unwrap();
+
+    let view = world.store.view();
+    let copy = &view.get::<swarm_api::Volume>(Id::new("data")).unwrap().retained[0];
+    assert_eq!(copy.expires_at, Some((accepted + RETENTION_PERIOD).into()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -53,6 +53,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         expire_uncommitted_copies(pass, &mut volume, &sealed);
     }
 
+    clock_skew::correct_retention(pass, &mut volume);
     // An outdated copy may be the only data left while the current copy is unavailable.
     if volume.pending_delete || unavailable_reason(pass.view, &volume).is_none() {
         expire_copies(pass, &mut volume, wakeup);
