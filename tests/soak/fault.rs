@@ -11,10 +11,10 @@ use swarm_lab::{Fault, FaultKind, HostState};
 use crate::https::HttpsClient;
 use crate::options::Faults;
 use crate::report::Invariant;
-use crate::run::{LONG_LIVED_NODES, Run};
+use crate::run::{LONG_LIVED_NODES, MANAGERS, Run};
 use crate::scenario::{self, Scenario, Target};
 use crate::table::Observation;
-use crate::timeline::Cause;
+use crate::timeline::{Cause, Kind};
 use crate::{database, diagnosis};
 
 /// Longest delay between a recovery and the next fault.
@@ -154,11 +154,15 @@ fn run_round(run: &Run, client: &HttpsClient, round: &[Planned], duration: Durat
     }
 
     let injected_at = run.now();
-    run.pause(duration);
-    let diagnoses = diagnose(run, round, injected_at);
+    let diagnoses = std::thread::scope(|scope| {
+        scope.spawn(|| write_through_healthy_manager(run, round));
+        run.pause(duration);
+        let diagnoses = diagnose(run, round, injected_at);
 
-    run.log_fault("healing");
-    heal(run, round);
+        run.log_fault("healing");
+        heal(run, round);
+        diagnoses
+    });
     for node in round.iter().flat_map(|planned| &planned.nodes) {
         wait_recovered(run, client, node);
     }
@@ -189,6 +193,17 @@ fn run_round(run: &Run, client: &HttpsClient, round: &[Planned], duration: Durat
             codes: codes.clone(),
         });
     }
+}
+
+/// Measures when writes succeed again. The other API clients may be waiting for the faulty node.
+fn write_through_healthy_manager(run: &Run, round: &[Planned]) {
+    let faulty: Vec<&String> = round.iter().flat_map(|planned| &planned.nodes).collect();
+    let is_healthy = |manager: &&str| faulty.iter().all(|node| node.as_str() != *manager);
+    let Some(manager) = MANAGERS.into_iter().find(is_healthy) else { return };
+
+    let create = format!("config create fault-{} /proc/version", run.now().as_millis());
+    // The timeline has recorded a failure.
+    let _ = run.request(Kind::Api, manager, || run.ctl(manager, &create));
 }
 
 /// Checks the diagnosis of each fault, and returns the codes that `doctor` has for it.
@@ -237,7 +252,11 @@ fn wait_recovered(run: &Run, client: &HttpsClient, node: &str) {
         if !nodes.lines().all(is_ready) {
             return Err(nodes);
         }
-        crate::mesh::probe(run, node)?;
+
+        // A request reaches only one task, and the node may still select some that are gone.
+        for _ in 0..run.options.nodes * 2 {
+            crate::mesh::probe(run, node)?;
+        }
         client.probe(run, node)
     });
 }
