@@ -30,5 +30,10 @@ pub fn run_on(bin_dir: &Path, args: &[String]) -> Result<()> {
     let driver = Compiler::Rustc.build("--bin=soak")?.join("soak");
 
     let mut command = Command::new(driver);
+    if std::env::var_os(BIN_DIR_ENV).is_some() {
+        // Debug binaries use glibc's allocator, whose arenas grow without a leak (ADR 106). With a
+        // single one, they behave like a release.
+        command.env("MALLOC_ARENA_MAX", "1");
+    }
     process::run(command.args(args).env(BIN_DIR_ENV, bin_dir).current_dir(workspace::root()))
 }
