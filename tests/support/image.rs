@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::sync::OnceLock;
 
 use crate::command::{Outcome, workspace};
@@ -26,6 +27,10 @@ pub fn databases() -> PathBuf {
 }
 
 fn build_archive(name: &str, script: &str) -> PathBuf {
+    // The threads of one process would share the temporary file.
+    static BUILDING: Mutex<()> = Mutex::new(());
+    let _guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+
     let dir = workspace().join("target").join("images");
     std::fs::create_dir_all(&dir).expect("failed to create target/images");
     let archive = dir.join(format!("{name}.tar"));
