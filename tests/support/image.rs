@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 
 use crate::command::{Outcome, workspace};
 

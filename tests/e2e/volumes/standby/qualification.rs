@@ -117,14 +117,19 @@ fn run_rounds(filesystem: &str) {
     }
 
     for round in 0..rounds {
-        let summary = run_round(&cluster, round);
-        eprintln!("{filesystem} round {round}: {summary}");
+        let [source, standby] = if round.is_multiple_of(2) { WORKERS } else { ["w2", "w1"] };
+        let promised = wait_for_next_pass(&cluster, source);
+        let delay = RandomState::new().hash_one(round) % MAX_FAULT_DELAY_MS;
+        std::thread::sleep(Duration::from_millis(delay));
+
+        let (fault, failed_at) = inject_fault(&cluster, round, source, standby);
+        let summary = check_failover(&cluster, [source, standby], &promised, failed_at);
+        eprintln!("{filesystem} round {round}: {fault} after {delay} ms{summary}");
     }
 }
 
-/// Interrupts a pass, and checks the failover to the copy that this leaves.
-fn run_round(cluster: &Cluster, round: u64) -> String {
-    let [source, standby] = if round.is_multiple_of(2) { WORKERS } else { ["w2", "w1"] };
+/// Waits until a pass is running. Returns transactions that the standby copies already have.
+fn wait_for_next_pass(cluster: &Cluster, source: &str) -> [Ack; 2] {
     let promised = DATABASES.map(|database| last_ack(cluster, source, database.name));
     for database in DATABASES {
         wait_for_pass(cluster, database.name, || {});
@@ -134,12 +139,18 @@ fn run_round(cluster: &Cluster, round: u64) -> String {
         0 => Err("no copy process".to_owned()),
         _ => Ok(()),
     });
-    let delay = RandomState::new().hash_one(round) % MAX_FAULT_DELAY_MS;
-    std::thread::sleep(Duration::from_millis(delay));
-    let (fault, failed_at) = inject_fault(cluster, round, source, standby);
+    promised
+}
 
-    let mut summary = format!("{fault} after {delay} ms");
-    for (database, promised) in DATABASES.iter().zip(&promised) {
+/// Checks the data after a failover and describes it. The source then becomes the standby node.
+fn check_failover(
+    cluster: &Cluster,
+    [source, standby]: [&str; 2],
+    promised: &[Ack; 2],
+    failed_at: f64,
+) -> String {
+    let mut summary = String::new();
+    for (database, promised) in DATABASES.iter().zip(promised) {
         let first = first_ack_after_failover(cluster, standby, database, promised);
         let last = last_ack(cluster, source, database.name);
         assert!(last.time < first.time, "two writers: {last:?} and {first:?}");
@@ -218,7 +229,6 @@ fn last_ack(cluster: &Cluster, node: &str, volume: &str) -> Ack {
 fn first_ack_after_failover(cluster: &Cluster, node: &str, database: &Database, old: &Ack) -> Ack {
     let name = database.name;
     let acks = eventually_within(TIMEOUT, &format!("{name} serves on {node}"), || {
-        std::thread::sleep(Duration::from_secs(1));
         let acks = read_acks(cluster, node, name);
         if acks.last().is_some_and(|ack| ack.container != old.container) {
             return Ok(acks);
