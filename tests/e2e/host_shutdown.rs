@@ -133,8 +133,19 @@ fn standalone_containers_stop_and_start_in_order() {
     ctl(&format!("service create -d --name job {job} {mount} busybox sh -c '{script}'"));
     take_events(&cluster, "m1", 1);
 
+    // So does this one, which the init system signals together with its shim.
+    ctl(&format!("service create -d --name late {job} {mount} busybox sh -c '{script}'"));
+    take_events(&cluster, "m1", 1);
+    let pid = ctl("container inspect -f '{{.State.Pid}}' $(swarmctl ps -q --filter name=late)");
+
     // The daemon is down, and systemd's timeout is extended.
     cluster.lab().stop("m1").unwrap();
+    let signals = format!("kill -TERM $(cut -d' ' -f4 /proc/{pid}/stat) && kill -QUIT {pid}");
+    cluster.run_on_host("m1", &signals).ok();
+    eventually("the job has exited", || {
+        let outcome = cluster.run_on_host("m1", &format!("test ! -e /proc/{pid}"));
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    });
     let socket = cluster.state_dir("m1").with_file_name("notify");
     let systemd = UnixDatagram::bind(&socket).unwrap();
     Outcome::run(shutdown_command(&cluster, "m1").env("NOTIFY_SOCKET", &socket)).ok();
@@ -147,8 +158,11 @@ fn standalone_containers_stop_and_start_in_order() {
     // The bind source appears late. In the meantime, no other container takes the static address.
     std::fs::remove_dir(&late).unwrap();
     boot(&cluster, "m1");
-    wait_for_output(&cluster, "m1", "swarmctl service ps --no-trunc job", "the node was restarted");
-    ctl("service rm job");
+    for name in ["job", "late"] {
+        let tasks = format!("swarmctl service ps --no-trunc {name}");
+        wait_for_output(&cluster, "m1", &tasks, "the node was restarted");
+    }
+    ctl("service rm job late");
     let state = "swarmctl container inspect -f '{{.State.Status}} {{.RestartCount}}'";
     wait_for_output(&cluster, "m1", &format!("{state} dynamic"), "running 0");
     wait_for_output(&cluster, "m1", "swarmctl doctor", "container vpn");

@@ -19,6 +19,10 @@ pub struct ExitStatus {
     /// reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Whether the shim has received `SIGTERM`, which an init system sends to all remaining
+    /// processes at the end of a shutdown.
+    #[serde(default)]
+    pub shim_received_sigterm: bool,
     /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have
     /// stopped the container.
     #[serde(skip)]

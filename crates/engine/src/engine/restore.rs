@@ -24,6 +24,7 @@ use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Exit code of a container if its exit was not observed.
 const UNKNOWN_EXIT_CODE: i32 = 255;
+const NODE_RESTARTED: &str = "the node was restarted";
 /// File in a container's directory with the text of [`Engine::set_exit_error`].
 pub(super) const EXIT_ERROR_FILE: &str = "exit-error";
 
@@ -136,8 +137,13 @@ impl Engine {
             None => {
                 // A reboot removes the runtime directories of all containers.
                 let node_restarted = !tokio::fs::try_exists(&run_dir).await.unwrap_or(true);
-                let status =
+                let mut status =
                     read_exit_status(dir, run_dir.clone(), record.plan.cgroup.clone()).await;
+                // The init system has stopped the task, so exit code 0 is no completion.
+                let is_task = record.spec.owner == Owner::Task;
+                if is_task && node_restarted && status.shim_received_sigterm {
+                    status.error.get_or_insert_with(|| NODE_RESTARTED.to_owned());
+                }
                 Phase::Exited(ExitStatus { node_restarted, ..status })
             }
         };
@@ -290,7 +296,7 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
         cgroup::kill(&cgroup);
         cgroup::remove(&cgroup).map_err(EngineError::io(format!("remove cgroup {cgroup}")))?;
 
-        let reason = if rebooted { "the node was restarted" } else { "its shim was killed" };
+        let reason = if rebooted { NODE_RESTARTED } else { "its shim was killed" };
         let status = unknown_exit(reason.to_owned());
         if let Err(error) = write_exit(&dir, &status) {
             // The status is determined again at the next daemon start.

@@ -108,6 +108,13 @@ struct Server {
     buffer: Vec<u8>,
 }
 
+/// Returns whether the shim, which blocks `SIGTERM`, has received it.
+fn has_pending_sigterm() -> bool {
+    let sigterm: SigSet = [Signal::SIGTERM].into_iter().collect();
+    let signals = SignalFd::with_flags(&sigterm, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
+    signals.is_ok_and(|signals| matches!(signals.read_signal(), Ok(Some(_))))
+}
+
 /// Runs the event loop until the container exits.
 pub fn run(
     container: Container,
@@ -485,7 +492,8 @@ impl Server {
                 ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() };
 
             if pid == self.container.init_pid {
-                self.exit_status = Some(status);
+                let shim_received_sigterm = has_pending_sigterm();
+                self.exit_status = Some(ExitStatus { shim_received_sigterm, ..status });
             } else if let Some(index) = self.execs.iter().position(|c| c.pid == pid) {
                 self.handle_exec_exit(index, &status);
             } else {
