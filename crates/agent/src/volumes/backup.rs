@@ -113,7 +113,7 @@ async fn make_consistent(
     // If the daemon restarted during this backup, the tasks may already be stopping. The two
     // methods that need no stop are then skipped.
     if !operation.is_finalizing() {
-        let _pauses = operation.context.lock_pauses(operation.volume.id()).await;
+        let _lock = operation.context.lock_volume(operation.volume.id()).await;
         if operation.spec.before.is_empty() {
             match clone_paused(operation, source).await {
                 Ok(Some(clone)) => return Ok((BackupConsistency::Freeze, Some(clone))),

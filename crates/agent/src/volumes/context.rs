@@ -39,9 +39,8 @@ pub struct VolumesConfig {
 /// ended.
 type RepositoryLock = Arc<tokio::sync::Mutex<Option<String>>>;
 
-/// Lock for pausing the containers of a volume. Holds the ID of the last standby pass that this node
-/// has served.
-type PauseLock = Arc<tokio::sync::Mutex<String>>;
+/// Lock of a volume. Holds the ID of the last standby pass that this node has served.
+type VolumeLock = Arc<tokio::sync::Mutex<String>>;
 
 /// Exclusive access to a repository among the jobs of this node.
 pub struct RepositoryAccess {
@@ -68,7 +67,7 @@ pub struct Context {
     pub trials: OnceLock<Trials>,
     pub transfer_permits: Semaphore,
     pub standby_permits: Semaphore,
-    pause_locks: Mutex<HashMap<IdBuf<Volume>, PauseLock>>,
+    volume_locks: Mutex<HashMap<IdBuf<Volume>, VolumeLock>>,
     backup_permits: Arc<Semaphore>,
     /// Locks by repository URL.
     repositories: Mutex<HashMap<String, RepositoryLock>>,
@@ -90,7 +89,7 @@ impl Context {
             trials: OnceLock::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
             standby_permits: Semaphore::new(MAX_STANDBY_PASSES),
-            pause_locks: Mutex::default(),
+            volume_locks: Mutex::default(),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),
         }
@@ -102,12 +101,12 @@ impl Context {
         self.assignments.borrow().clone().filter(|assignments| assignments.session_id.is_some())
     }
 
-    /// Waits until neither a backup nor a standby pass pauses the volume's containers or needs them
-    /// to run.
-    pub async fn lock_pauses(&self, volume_id: &Id<Volume>) -> OwnedMutexGuard<String> {
+    /// Waits until no other job pauses the volume's containers, needs them to run, or uses its
+    /// standby copy.
+    pub async fn lock_volume(&self, volume_id: &Id<Volume>) -> OwnedMutexGuard<String> {
         let lock = {
             let live = self.live_assignments().unwrap_or_default();
-            let mut locks = self.pause_locks.lock();
+            let mut locks = self.volume_locks.lock();
             locks.retain(|id, lock| Arc::strong_count(lock) > 1 || live.volumes.contains_key(id));
             locks.entry(volume_id.to_owned()).or_default().clone()
         };

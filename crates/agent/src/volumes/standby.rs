@@ -30,6 +30,7 @@ pub async fn receive(operation: &Operation) -> Result<(), JobError> {
     let standby = standby_of(operation)?;
     let store = operation.context.engine.volumes();
     let _permit = operation.context.standby_permits.acquire().await;
+    let lock = operation.context.lock_volume(operation.volume.id()).await;
 
     let spare = copy_id(operation, standby.spare_generation);
     let dir = store.stage(&spare, &operation.spec.id).await.map_err(failure)?.data_dir;
@@ -40,7 +41,7 @@ pub async fn receive(operation: &Operation) -> Result<(), JobError> {
     let captured_at = operation.spec.started_at.as_ref().map_or(0, to_nanos);
     let record = StandbyRecord { captured_at, checksum: checksum(operation, &dir).await? };
     let id = copy_id(operation, standby.generation);
-    store.commit_standby(&spare, &id, operation.name(), record).await.map_err(failure)?;
+    store.commit_standby(&spare, &id, operation.name(), record, lock).await.map_err(failure)?;
 
     operation.report_stage(VolumeStage::Finished);
     Ok(())
@@ -70,7 +71,7 @@ pub async fn send(
 /// Records that the pass is being served, and clones the volume if its filesystem has reflinks.
 async fn begin_pass(operation: &Operation, source: &Path) -> Result<Option<ScratchDir>, JobError> {
     // Otherwise the standby node could keep the tasks frozen by reconnecting.
-    let mut last_pass_id = operation.context.lock_pauses(operation.volume.id()).await;
+    let mut last_pass_id = operation.context.lock_volume(operation.volume.id()).await;
     if *last_pass_id == operation.spec.id {
         return Err(failure("the pass was interrupted"));
     }
@@ -100,7 +101,7 @@ async fn supervise(
 /// Keeps the volume's containers frozen while the process reads the last changes.
 async fn send_frozen(operation: &Operation, worker: &mut Worker) -> Result<(), JobError> {
     let context = &operation.context;
-    let _pauses = context.lock_pauses(operation.volume.id()).await;
+    let _lock = context.lock_volume(operation.volume.id()).await;
 
     let start = Instant::now();
     let pause = context.engine.pause_volume_users(operation.name(), FREEZE_TIMEOUT).await;
@@ -137,6 +138,7 @@ async fn wait_for_event(worker: &mut Worker, expected: Event) -> Result<(), JobE
 pub async fn fail_over(operation: &Operation) -> Result<(), JobError> {
     let standby = standby_of(operation)?;
     let store = operation.context.engine.volumes();
+    let _lock = operation.context.lock_volume(operation.volume.id()).await;
     let found = store.standby(&copy_id(operation, standby.generation)).await.map_err(failure)?;
 
     let invalid = |state| failure(format!("the standby copy on node {} {state}", standby.hostname));

@@ -28,19 +28,22 @@ pub struct StandbyRecord {
 
 impl VolumeStore {
     /// Makes the data of `spare`, which must be synced, the standby copy `id`. The previous data of
-    /// that copy becomes the spare.
+    /// that copy becomes the spare. `guard` keeps the next pass away from both, and is released
+    /// afterwards even if the caller is canceled.
     pub async fn commit_standby(
         &self,
         spare: &CopyId,
         id: &CopyId,
         name: &str,
         standby: StandbyRecord,
+        guard: impl Send + 'static,
     ) -> Result<(), EngineError> {
         let spare_dir = self.copy_dir(spare, STAGED)?;
         let dir = self.copy_dir(id, STAGED)?;
         let volume = Volume { copy: Some(id.clone()), ..record::new(&dir, name) };
 
         self.modify(move |_| {
+            let _guard = guard;
             seal_spare(&spare_dir, &volume, &standby)
                 .and_then(|()| exchange(&spare_dir, &dir))
                 .map_err(EngineError::io(format!("update standby copy of volume {}", volume.name)))
