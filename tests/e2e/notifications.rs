@@ -27,8 +27,9 @@ fn new_leader_delivers_queued_notifications_and_has_the_history() {
     });
 
     let others: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|node| *node != leader).collect();
+    let task = cluster.shell("m2", "swarmctl service ps -q --no-trunc broken").ok();
     for node in &others {
-        eventually("the follower has copied the failure", || has_copied(&cluster, node, "last 42"));
+        eventually("the follower has copied the failure", || has_copied(&cluster, node, &task));
     }
     let failures = cluster.shell("m2", "swarmctl service failures broken").ok();
     assert!(failures.contains("non-zero exit (3)") && failures.contains("| last 42"), "{failures}");
@@ -49,12 +50,14 @@ fn new_leader_delivers_queued_notifications_and_has_the_history() {
     cluster.shell(others[0], "swarmctl notification test ops && swarmctl notification rm ops").ok();
 
     cluster.shell(others[0], "swarmctl service rm broken").ok();
-    assert_eq!(cluster.shell(others[0], "swarmctl service failures broken").ok(), failures);
+    let after = cluster.shell(others[0], "swarmctl service failures broken");
+    assert!(after.stderr.contains("the leader has changed"), "{}", after.stderr);
+    assert_eq!(after.ok(), failures);
 
     // The former leader starts with a damaged store, and without the events in its memory.
     std::fs::write(history_file(&cluster, &leader), "damaged").expect("failed to damage the store");
     cluster.lab().start(&leader).expect("failed to start node");
-    eventually("the store is rebuilt", || has_copied(&cluster, &leader, "last 42"));
+    eventually("the store is rebuilt", || has_copied(&cluster, &leader, &task));
     eventually("the events are listed once", || {
         let events = "swarmctl events --since 1h --until 0s -f service=broken -f event=create \
                       -f event=remove --format '{{.Action}}'";
@@ -68,8 +71,12 @@ fn history_file(cluster: &Cluster, node: &str) -> PathBuf {
 }
 
 /// Checks a manager's own copy of the history. The API responds with that of the leader.
-fn has_copied(cluster: &Cluster, node: &str, text: &str) -> Result<(), String> {
+fn has_copied(cluster: &Cluster, node: &str, task_id: &str) -> Result<(), String> {
     let data = std::fs::read(history_file(cluster, node)).map_err(|error| error.to_string())?;
-    let has_text = String::from_utf8_lossy(&data).contains(text);
-    if has_text { Ok(()) } else { Err(format!("{node} has no record with {text:?}")) }
+    assert!(!String::from_utf8_lossy(&data).contains("last 42"), "the log is not encrypted");
+
+    // Only the key of a record is readable. That of a failure contains a hash of the task's ID.
+    let hash = (swarm_api::id::stable_hash(task_id.trim()) as u32).to_le_bytes();
+    let has_record = data.windows(hash.len()).any(|bytes| bytes == hash);
+    if has_record { Ok(()) } else { Err(format!("{node} has no record of {task_id}")) }
 }

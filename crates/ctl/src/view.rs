@@ -3,6 +3,7 @@
 
 pub mod canary;
 pub mod dry_run;
+pub mod history;
 pub mod inspect;
 pub mod problems;
 pub mod progress;

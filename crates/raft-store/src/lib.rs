@@ -31,6 +31,7 @@ pub use offline::archive::{
 pub use offline::recovery::{OfflineReplica, amend_view, create_group};
 pub use quorum::{RemovalImpact, quorum};
 pub use raft::snapshot::CHUNK_BYTES;
+pub use replica::cipher::{Cipher, ResealHook};
 pub use replica::{LogLimits, Replica, ReplicaConfig};
 pub use store::{MAX_COMMAND_BYTES, Store};
 pub use tables::change::{Action, Change, Commit};

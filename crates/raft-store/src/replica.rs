@@ -53,6 +53,7 @@ use crate::tables::view::View;
 use crate::transport::Transport;
 use removed_members::RemovedMembers;
 
+pub(crate) mod cipher;
 mod compaction;
 #[cfg(feature = "simulation")]
 mod inspect;
@@ -193,6 +194,7 @@ struct Inner {
     membership_lock: Mutex<()>,
     /// Serializes data key rotations.
     rotation_lock: Mutex<()>,
+    reseal_hooks: parking_lot::Mutex<Vec<cipher::ResealHook>>,
     cancel: CancellationToken,
     tasks: TaskTracker,
     runtime: RaftRuntime,
@@ -239,6 +241,7 @@ impl Replica {
             log: opened.log,
             snapshot_file: opened.snapshot_file,
             sealer: opened.sealer,
+            reseal_hooks: parking_lot::Mutex::default(),
             state_machine: parking_lot::Mutex::new(Some(opened.state_machine)),
             consensus,
             leadership: watch::Sender::new(Leadership::default()),

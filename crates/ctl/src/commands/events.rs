@@ -104,6 +104,13 @@ impl EventsFlags {
             ));
         }
 
+        if let Some(since) = &self.since {
+            let since = Some(parse_since(since, now)?);
+            let until = self.until.as_deref().map(|text| parse_since(text, now)).transpose()?;
+            let range = swarm_rpc::HistoryRange { since, until, limit: 0 };
+            crate::view::history::print_gaps(client, range).await;
+        }
+
         while let Some(event) = events.try_next().await? {
             match &format {
                 EventFormat::Plain => output::line(format_event(&event))?,

@@ -43,9 +43,10 @@ async fn measure(dir: PathBuf) -> bool {
     let now = Arc::new(Mutex::new(START));
     let time = Arc::clone(&now);
     let clock = Clock::new(move || (*time.lock()).into());
+    let cipher = swarm_raft_store::Cipher::new(&[7_u8; 32].into()).unwrap();
     let idle_memory = memory_mb("RssAnon:");
 
-    let store = HistoryStore::on_disk(dir.clone(), clock.clone());
+    let store = HistoryStore::on_disk(dir.clone(), clock.clone(), cipher.clone());
     let mut memory: f64 = 0.0;
     let mut previous = 0;
     while previous < WEEK {
@@ -57,7 +58,7 @@ async fn measure(dir: PathBuf) -> bool {
     }
     store.close().await;
 
-    let store = HistoryStore::on_disk(dir.clone(), clock);
+    let store = HistoryStore::on_disk(dir.clone(), clock, cipher);
     let start = Instant::now();
     store.read(|_| Ok(())).await.unwrap();
     println!("history: open and verify\tms\t{:.0}", start.elapsed().as_secs_f64() * 1e3);

@@ -24,6 +24,27 @@ pub fn insert(writer: &mut Writer<'_>, event: &HistoryEvent) -> Result<(), Histo
     writer.insert(Stream::Events, time, id, &event.encode_to_vec())
 }
 
+/// Stores an event which says that records before `now` may be missing. The first leader of a
+/// cluster has no predecessor, and its empty history states its start anyway.
+pub(crate) fn insert_gap(
+    writer: &mut Writer<'_>,
+    now: UnixTime,
+    reason: &str,
+) -> Result<(), HistoryError> {
+    if writer.newest(Stream::Events, now)? == UnixTime::EPOCH {
+        return Ok(());
+    }
+
+    let event = HistoryEvent {
+        timestamp: Some(now.into()),
+        kind: "history".into(),
+        action: "gap".into(),
+        id: String::new(),
+        attributes: [("reason".into(), reason.into())].into(),
+    };
+    insert(writer, &event)
+}
+
 /// Stores a failure, unless it is stored already.
 pub fn insert_failure(writer: &mut Writer<'_>, failure: &TaskFailure) -> Result<(), HistoryError> {
     let time = failure.timestamp.unwrap_or_default().into();

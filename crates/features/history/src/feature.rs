@@ -1,5 +1,8 @@
 //! Registers the parts of this feature with a manager.
 
+use std::sync::Arc;
+
+use futures::FutureExt;
 use swarm_access::managers::peers::PeerChannels;
 use swarm_controller::Controllers;
 use swarm_manager::feature::{Core, Environment, Feature, Services, Term};
@@ -30,15 +33,19 @@ pub struct History {
 impl History {
     /// Creates the feature with a store in the manager's state directory.
     pub fn new(env: &Environment) -> Self {
-        Self::with_store(env, HistoryStore::on_disk(env.state_dir.join(DIR), env.clock.clone()))
+        let dir = env.state_dir.join(DIR);
+        Self::with_store(env, HistoryStore::on_disk(dir, env.clock.clone(), env.replica.cipher()))
     }
 
     /// Like [`Self::new`], but writes no file. For simulations.
     pub fn in_memory(env: &Environment) -> Self {
-        Self::with_store(env, HistoryStore::in_memory(env.clock.clone()))
+        Self::with_store(env, HistoryStore::in_memory(env.clock.clone(), env.replica.cipher()))
     }
 
     fn with_store(env: &Environment, store: HistoryStore) -> Self {
+        let resealed = store.clone();
+        env.replica.on_reseal(Arc::new(move || reseal(resealed.clone()).boxed()));
+
         Self {
             store,
             replica: env.replica.clone(),
@@ -46,6 +53,13 @@ impl History {
             peers: env.peers.clone(),
             cancel: env.cancel.clone(),
         }
+    }
+}
+
+/// A failure must not delay the removal of an old key. The store is then rebuilt when it is read.
+async fn reseal(store: HistoryStore) {
+    if let Err(error) = store.reseal().await {
+        tracing::warn!(%error, "failed to re-encrypt the history");
     }
 }
 

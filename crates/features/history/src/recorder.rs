@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::events;
 use crate::failures::{FailureQueue, Restarts};
-use crate::store::HistoryStore;
+use crate::store::{HistoryError, HistoryStore, Writer};
 
 /// Delay between batches, which limits the syncs of the disk.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,6 +27,9 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const MAX_COMMITS: usize = 10_000;
 /// Maximum number of logs that are read at a time.
 const MAX_LOG_READS: usize = 32;
+
+const LEADER_CHANGED: &str = "the leader has changed";
+const WRITE_FAILED: &str = "the leader's disk was full or has failed";
 
 /// The leader's controller for events and failures.
 pub(crate) struct Recorder {
@@ -42,6 +45,8 @@ pub(crate) struct Recorder {
 struct State {
     commits: Subscription,
     failures: FailureQueue,
+    /// Why records may have been lost, until that is recorded.
+    gap: Option<&'static str>,
 }
 
 impl Recorder {
@@ -55,14 +60,14 @@ impl Recorder {
             clock: term.clock.clone(),
             log_broker: term.log_broker.clone(),
             restarts,
-            state: Mutex::new(State { commits, failures }),
+            state: Mutex::new(State { commits, failures, gap: Some(LEADER_CHANGED) }),
         }
     }
 
     /// Waits for commits, unless failures are pending. Queues their failures and returns their
     /// events.
     async fn read_commits(&self, state: &mut State) -> Vec<HistoryEvent> {
-        let State { commits, failures } = state;
+        let State { commits, failures, .. } = state;
         let mut next = if failures.pending.is_empty() {
             timeout(MAX_WAIT, commits.next()).await.ok()
         } else {
@@ -83,6 +88,19 @@ impl Recorder {
             next = if count < MAX_COMMITS { commits.try_next().transpose() } else { None };
         }
         events
+    }
+
+    /// Writes to the history, and remembers the gap if that is not possible.
+    async fn write(
+        &self,
+        state: &mut State,
+        change: impl FnOnce(&mut Writer<'_>) -> Result<(), HistoryError> + Send + 'static,
+    ) -> Result<(), JobError> {
+        let result = self.history.write(change).await;
+        if !matches!(result, Ok(true)) {
+            state.gap = Some(WRITE_FAILED);
+        }
+        result.map(drop).map_err(JobError::failed)
     }
 
     /// Adds the lines that the task's node sends in time. The failure is worth recording without.
@@ -114,12 +132,17 @@ impl Controller for Recorder {
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
         let mut state = self.state.lock().await;
 
+        if let Some(reason) = state.gap.take() {
+            let now = self.clock.now();
+            self.write(&mut state, move |writer| events::insert_gap(writer, now, reason)).await?;
+        }
+
         let events = self.read_commits(&mut state).await;
         if !events.is_empty() {
-            let write = self.history.write(move |writer| {
+            let write = self.write(&mut state, move |writer| {
                 events.iter().try_for_each(|event| events::insert(writer, event))
             });
-            write.await.map_err(JobError::failed)?;
+            write.await?;
         }
 
         let count = state.failures.pending.len().min(MAX_LOG_READS);
@@ -127,10 +150,10 @@ impl Controller for Recorder {
             let batch: Vec<TaskFailure> = state.failures.pending.drain(..count).collect();
             let reads: Vec<_> = batch.into_iter().map(|f| self.with_log_lines(f)).collect();
             let failures = join_all(reads).await;
-            let write = self.history.write(move |writer| {
+            let write = self.write(&mut state, move |writer| {
                 failures.iter().try_for_each(|failure| events::insert_failure(writer, failure))
             });
-            write.await.map_err(JobError::failed)?;
+            write.await?;
         }
 
         Ok(Next::after(FLUSH_INTERVAL))

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, View};
+use swarm_raft_store::{Change, Cipher, View};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -99,23 +99,24 @@ struct State {
     /// `None` for a store in memory.
     dir: Option<PathBuf>,
     clock: Clock,
+    cipher: Cipher,
     database: Option<Database>,
     is_closed: bool,
 }
 
 impl HistoryStore {
     /// Returns the store in `dir`, whose parent must exist.
-    pub fn on_disk(dir: PathBuf, clock: Clock) -> Self {
-        Self::new(Some(dir), clock)
+    pub fn on_disk(dir: PathBuf, clock: Clock, cipher: Cipher) -> Self {
+        Self::new(Some(dir), clock, cipher)
     }
 
     /// Returns an empty store that writes no file.
-    pub fn in_memory(clock: Clock) -> Self {
-        Self::new(None, clock)
+    pub fn in_memory(clock: Clock, cipher: Cipher) -> Self {
+        Self::new(None, clock, cipher)
     }
 
-    fn new(dir: Option<PathBuf>, clock: Clock) -> Self {
-        let state = State { dir, clock, database: None, is_closed: false };
+    fn new(dir: Option<PathBuf>, clock: Clock, cipher: Cipher) -> Self {
+        let state = State { dir, clock, cipher, database: None, is_closed: false };
         Self { state: Arc::new(Mutex::new(state)), sequence: watch::Sender::new(0) }
     }
 
@@ -149,6 +150,11 @@ impl HistoryStore {
     /// Returns a receiver that is notified when records are added.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.sequence.subscribe()
+    }
+
+    /// Encrypts all records with the current data key.
+    pub async fn reseal(&self) -> Result<(), HistoryError> {
+        self.run(|state| state.open()?.reseal()).await
     }
 
     /// Releases the file. Later operations fail.
@@ -199,8 +205,8 @@ impl State {
 
         let database = match (self.database.take(), &self.dir) {
             (Some(database), _) => database,
-            (None, Some(dir)) => open_or_rebuild(dir, &self.clock)?,
-            (None, None) => Database::in_memory(self.clock.clone())?,
+            (None, Some(dir)) => open_or_rebuild(dir, &self.clock, &self.cipher)?,
+            (None, None) => Database::in_memory(self.clock.clone(), self.cipher.clone())?,
         };
         Ok(self.database.insert(database))
     }
@@ -230,8 +236,7 @@ impl State {
 }
 
 /// Opens the database in `dir`, or replaces it if it is damaged.
-fn open_or_rebuild(dir: &Path, clock: &Clock) -> Result<Database, HistoryError> {
-    // The records contain the output of containers.
+fn open_or_rebuild(dir: &Path, clock: &Clock, cipher: &Cipher) -> Result<Database, HistoryError> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => {
             return Err(HistoryError::Io(error));
@@ -246,14 +251,14 @@ fn open_or_rebuild(dir: &Path, clock: &Clock) -> Result<Database, HistoryError> 
         Err(HistoryError::Damaged("the daemon has stopped while verifying it".into()))
     } else {
         File::create(&marker).map_err(HistoryError::Io)?;
-        catch_damage(|| Database::open(&path, clock.clone()))
+        catch_damage(|| Database::open(&path, clock.clone(), cipher.clone()))
     };
 
     let result = match result {
         Err(HistoryError::Damaged(reason)) => {
             tracing::warn!(reason, path = %path.display(), "replacing damaged history store");
             remove_file(&path)?;
-            Database::open(&path, clock.clone())
+            Database::open(&path, clock.clone(), cipher.clone())
         }
         result => result,
     };

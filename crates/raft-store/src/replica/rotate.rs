@@ -41,6 +41,11 @@ impl Replica {
             return Err(error);
         }
 
+        let hooks = self.0.reseal_hooks.lock().clone();
+        for hook in hooks {
+            hook().await;
+        }
+
         self.0.sealer.remove_old_keys();
         Ok(())
     }

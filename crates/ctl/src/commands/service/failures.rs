@@ -63,6 +63,8 @@ impl FailuresFlags {
             output::diagnostic(format_args!("Showing the failures since {time}."));
         }
 
+        crate::view::history::print_gaps(client, range).await;
+
         let failures = response.failures.iter().rev();
         if self.list.quiet || self.list.table.output.is_some() || self.list.table.format.is_some() {
             let rows = failures.map(row).collect();

@@ -40,7 +40,20 @@ impl HistoryFlags {
         let response = call!(client, get_service, GetServiceRequest { service: self.service })?;
         let service = response.service.unwrap_or_default();
         let rows = rows(&service, response.outcome.as_ref(), SystemTime::now());
-        Listing { columns: COLUMNS, rows, quiet_field: "Version" }.print(&self.list)
+        Listing { columns: COLUMNS, rows, quiet_field: "Version" }.print(&self.list)?;
+
+        if self.list.quiet || !self.list.table.is_default_table() {
+            return Ok(());
+        }
+        for version in versions(&service) {
+            let outcome = service.outcome_of(version.number, response.outcome.as_ref());
+            if let Some(outcome) = outcome.filter(|outcome| outcome.result().is_failure()) {
+                let name = format!("version {}", version.number);
+                crate::view::history::print_log_lines(client, &name, outcome).await;
+                break;
+            }
+        }
+        Ok(())
     }
 }
 

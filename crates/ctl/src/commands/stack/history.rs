@@ -45,6 +45,15 @@ impl HistoryFlags {
         let rows = stack.revisions.iter().rev().map(|revision| row(revision, now)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "Revision" }.print(&self.list)?;
 
+        let failed = stack.revisions.iter().rfind(|revision| revision.result().is_failure());
+        if let Some(revision) =
+            failed.filter(|_| !self.list.quiet && self.list.table.is_default_table())
+            && let Some(outcome) = &revision.outcome
+        {
+            let name = format!("revision {}", revision.number);
+            crate::view::history::print_log_lines(client, &name, outcome).await;
+        }
+
         if stack.modified
             && let Some(latest) = stack.revisions.last()
         {

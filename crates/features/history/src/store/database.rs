@@ -13,6 +13,7 @@ use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinitio
 use swarm_api::id::random_id;
 use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
+use swarm_raft_store::Cipher;
 use swarm_rpc::{FetchHistoryResponse, HistoryCursor, HistoryRecord};
 
 use super::stream::WEEK;
@@ -20,7 +21,7 @@ use super::{HistoryError, Stream};
 
 /// The stream, the Unix time in nanoseconds, and the ID of a record.
 type Key = (u32, i64, u64);
-/// The key and the data of a record.
+/// The key and the encrypted data of a record.
 type Record = (Key, &'static [u8]);
 
 /// The sequence numbers by key. It is small, so a query can skip records without reading them.
@@ -34,6 +35,7 @@ const METADATA: TableDefinition<'_, (), &[u8]> = TableDefinition::new("metadata"
 const CACHE_BYTES: usize = 1 << 20;
 /// Size after which a response to another manager ends.
 const MAX_FETCH_BYTES: usize = 1 << 20;
+const MAX_RESEAL_BYTES: usize = 4 << 20;
 /// Space for the keys of a record in both tables and for the header of its page, in bytes.
 const RECORD_OVERHEAD: usize = 128;
 const PAGE_BYTES: usize = 4096;
@@ -71,24 +73,25 @@ pub(super) struct Database {
     redb: redb::Database,
     metadata: Metadata,
     clock: Clock,
+    cipher: Cipher,
 }
 
 impl Database {
     /// Opens or creates the file, and verifies all its checksums.
-    pub(super) fn open(path: &Path, clock: Clock) -> Result<Self, HistoryError> {
+    pub(super) fn open(path: &Path, clock: Clock, cipher: Cipher) -> Result<Self, HistoryError> {
         let is_new = !path.exists();
         let mut redb = redb::Builder::new().set_cache_size(CACHE_BYTES).create(path)?;
         if !is_new {
             redb.check_integrity()?;
         }
-        Self::load(redb, clock)
+        Self::load(redb, clock, cipher)
     }
 
-    pub(super) fn in_memory(clock: Clock) -> Result<Self, HistoryError> {
-        Self::load(redb::Builder::new().create_with_backend(InMemoryBackend::new())?, clock)
+    pub(super) fn in_memory(clock: Clock, cipher: Cipher) -> Result<Self, HistoryError> {
+        Self::load(redb::Builder::new().create_with_backend(InMemoryBackend::new())?, clock, cipher)
     }
 
-    fn load(redb: redb::Database, clock: Clock) -> Result<Self, HistoryError> {
+    fn load(redb: redb::Database, clock: Clock, cipher: Cipher) -> Result<Self, HistoryError> {
         let transaction = redb.begin_write()?;
         transaction.open_table(INDEX)?;
         transaction.open_table(JOURNAL)?;
@@ -107,7 +110,7 @@ impl Database {
         table.insert((), metadata.encode_to_vec().as_slice())?;
         drop(table);
         transaction.commit()?;
-        Ok(Self { redb, metadata, clock })
+        Ok(Self { redb, metadata, clock, cipher })
     }
 
     pub(super) fn reader(&self) -> Result<Reader<'_>, HistoryError> {
@@ -116,6 +119,7 @@ impl Database {
             index: transaction.open_table(INDEX)?,
             journal: transaction.open_table(JOURNAL)?,
             metadata: &self.metadata,
+            cipher: &self.cipher,
             now: self.clock.now(),
         })
     }
@@ -131,6 +135,7 @@ impl Database {
             index: transaction.open_table(INDEX)?,
             journal: transaction.open_table(JOURNAL)?,
             metadata: self.metadata.clone(),
+            cipher: &self.cipher,
             now: self.clock.now(),
             retention_time: self.clock.retention_time(),
             has_changed: false,
@@ -154,6 +159,39 @@ impl Database {
         Ok(self.metadata.sequence)
     }
 
+    /// Encrypts all records with the current key. Each transaction has a part of them, because the
+    /// file must hold both versions until it is committed.
+    pub(super) fn reseal(&mut self) -> Result<(), HistoryError> {
+        let mut next: u64 = 0;
+        loop {
+            let transaction = self.redb.begin_write()?;
+            let mut journal = transaction.open_table(JOURNAL)?;
+
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            for entry in journal.range(next..)? {
+                let (sequence, record) = entry?;
+                let key = record.value().0;
+                let data = seal(&self.cipher, key, &unseal(&self.cipher, record.value())?)?;
+                bytes += data.len();
+                batch.push((sequence.value(), key, data));
+                if bytes >= MAX_RESEAL_BYTES {
+                    break;
+                }
+            }
+
+            if batch.is_empty() {
+                return Ok(());
+            }
+            for (sequence, key, data) in batch {
+                journal.insert(sequence, (key, data.as_slice()))?;
+                next = sequence + 1;
+            }
+            drop(journal);
+            transaction.commit()?;
+        }
+    }
+
     /// Returns the unused parts of the file to the file system.
     pub(super) fn compact(&mut self) -> Result<(), HistoryError> {
         self.redb.compact()?;
@@ -166,6 +204,7 @@ pub struct Reader<'a> {
     index: ReadOnlyTable<Key, u64>,
     journal: ReadOnlyTable<u64, Record>,
     metadata: &'a Metadata,
+    cipher: &'a Cipher,
     now: UnixTime,
 }
 
@@ -183,7 +222,7 @@ impl Reader<'_> {
         is_selected: impl Fn(u64) -> bool,
         visit: impl FnMut(UnixTime, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), HistoryError> {
-        scan(&self.index, &self.journal, stream, period, is_selected, visit)
+        scan(&self.index, &self.journal, self.cipher, stream, period, is_selected, visit)
     }
 
     /// Returns the time before which records of the stream may be missing.
@@ -212,9 +251,10 @@ impl Reader<'_> {
         let mut bytes = 0;
         for entry in self.journal.range(sequence + 1..)? {
             let (number, record) = entry?;
-            let ((stream, unix_nanos, id), data) = record.value();
+            let (stream, unix_nanos, id) = record.value().0;
+            let data = unseal(self.cipher, record.value())?;
             bytes += data.len() + RECORD_OVERHEAD;
-            records.push(HistoryRecord { stream, unix_nanos, id, data: data.to_vec() });
+            records.push(HistoryRecord { stream, unix_nanos, id, data });
             sequence = number.value();
             if bytes >= MAX_FETCH_BYTES {
                 break;
@@ -238,6 +278,7 @@ pub struct Writer<'a> {
     index: Table<'a, Key, u64>,
     journal: Table<'a, u64, Record>,
     metadata: Metadata,
+    cipher: &'a Cipher,
     now: UnixTime,
     retention_time: UnixTime,
     /// Whether a record was added or removed.
@@ -252,7 +293,7 @@ impl Writer<'_> {
         period: RangeInclusive<UnixTime>,
         visit: impl FnMut(UnixTime, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), HistoryError> {
-        scan(&self.index, &self.journal, stream, period, |_| true, visit)
+        scan(&self.index, &self.journal, self.cipher, stream, period, |_| true, visit)
     }
 
     /// Adds a record, unless it exists or is older than those that were dropped.
@@ -271,10 +312,11 @@ impl Writer<'_> {
             return Ok(());
         }
 
+        let data = seal(self.cipher, key, data)?;
         self.metadata.sequence += 1;
         self.index.insert(key, self.metadata.sequence)?;
-        self.journal.insert(self.metadata.sequence, (key, data))?;
-        self.state(stream).bytes += disk_bytes(data);
+        self.journal.insert(self.metadata.sequence, (key, data.as_slice()))?;
+        self.state(stream).bytes += disk_bytes(&data);
         self.has_changed = true;
         Ok(())
     }
@@ -383,6 +425,7 @@ impl Writer<'_> {
 fn scan(
     index: &impl ReadableTable<Key, u64>,
     journal: &impl ReadableTable<u64, Record>,
+    cipher: &Cipher,
     stream: Stream,
     period: RangeInclusive<UnixTime>,
     is_selected: impl Fn(u64) -> bool,
@@ -402,11 +445,24 @@ fn scan(
         let Some(record) = journal.get(sequence.value())? else {
             return Err(HistoryError::Damaged("a record of the index is missing".into()));
         };
-        if visit(UnixTime::from_nanos(time), record.value().1).is_break() {
+        if visit(UnixTime::from_nanos(time), &unseal(cipher, record.value())?).is_break() {
             break;
         }
     }
     Ok(())
+}
+
+fn seal(cipher: &Cipher, key: Key, data: &[u8]) -> Result<Vec<u8>, HistoryError> {
+    cipher.seal(&context(key), data).map_err(HistoryError::Io)
+}
+
+fn unseal(cipher: &Cipher, (key, data): (Key, &[u8])) -> Result<Vec<u8>, HistoryError> {
+    cipher.unseal(&context(key), data).map_err(|error| HistoryError::Damaged(error.to_string()))
+}
+
+/// Binds encrypted data to its record.
+fn context((stream, time, id): Key) -> Vec<u8> {
+    format!("history/{stream}/{time}/{id}").into_bytes()
 }
 
 fn keys(stream: Stream, period: &RangeInclusive<UnixTime>) -> RangeInclusive<Key> {

@@ -3,6 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use swarm_api::time::UnixTime;
+use swarm_raft_store::DataKeys;
 use swarm_rpc::{HistoryRange, ListFailuresRequest, ListFailuresResponse, TaskFailure};
 use tempfile::TempDir;
 
@@ -11,6 +12,8 @@ use crate::events;
 use crate::usage::frame::{Column, Frame, Values};
 
 const START: UnixTime = UnixTime::from_nanos(1_800_000_000_000_000_000);
+const OLD_KEY: [u8; 32] = [1; 32];
+const NEW_KEY: [u8; 32] = [2; 32];
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -23,14 +26,22 @@ struct Fixture {
 
 impl Fixture {
     fn new(now: UnixTime) -> Self {
-        Self::open(TempDir::new().unwrap(), now)
+        Self::open(TempDir::new().unwrap(), now, &OLD_KEY.into())
     }
 
-    fn open(dir: TempDir, now: UnixTime) -> Self {
+    fn open(dir: TempDir, now: UnixTime, keys: &DataKeys) -> Self {
         let now = Arc::new(parking_lot::Mutex::new(now));
         let time = Arc::clone(&now);
         let clock = Clock::new(move || (*time.lock()).into());
-        Self { store: HistoryStore::on_disk(dir.path().join("history"), clock), now, dir }
+        Self {
+            store: HistoryStore::on_disk(
+                dir.path().join("history"),
+                clock,
+                Cipher::new(keys).unwrap(),
+            ),
+            now,
+            dir,
+        }
     }
 
     fn path(&self) -> PathBuf {
@@ -42,7 +53,7 @@ impl Fixture {
         self.store.close().await;
         change(&self.path());
         let now = *self.now.lock() + DAY;
-        Self::open(self.dir, now)
+        Self::open(self.dir, now, &OLD_KEY.into())
     }
 
     /// Records a failure at `time`, which becomes the current time.
@@ -181,8 +192,10 @@ async fn damaged_file_is_replaced() {
         |path| File::options().write(true).open(path).unwrap().set_len(5000).unwrap(),
         |path| {
             let data = fs::read(path).unwrap();
-            let line = data.windows(8).position(|bytes| bytes == b"xxxxxxxx").unwrap();
-            overwrite(path, line as u64, 1);
+            let key = START.as_nanos().to_le_bytes();
+            for offset in (0..data.len() - 8).filter(|offset| data[*offset..].starts_with(&key)) {
+                overwrite(path, offset as u64, 1);
+            }
         },
         // The previous process has aborted during the verification.
         |path| fs::write(path.with_file_name(MARKER_NAME), "").unwrap(),
@@ -236,4 +249,20 @@ async fn managers_converge_and_refill_a_rebuilt_store() {
 
     let all = (ids(&["e", "d", "c", "b", "a"]), START);
     assert_eq!((first.list().await, second.list().await), (all.clone(), all));
+}
+
+#[tokio::test]
+async fn records_are_encrypted_and_follow_a_key_rotation() {
+    let fixture = Fixture::new(START);
+    fixture.fail("a", START, 100).await;
+    fixture.store.close().await;
+    assert!(!String::from_utf8_lossy(&fs::read(fixture.path()).unwrap()).contains("xxxxxxxx"));
+
+    let rotating =
+        Fixture::open(fixture.dir, START, &DataKeys::from(OLD_KEY).with_new_key(NEW_KEY));
+    rotating.store.reseal().await.unwrap();
+    rotating.store.close().await;
+
+    let rotated = Fixture::open(rotating.dir, START, &NEW_KEY.into());
+    assert_eq!(rotated.list().await.0, ["a"]);
 }

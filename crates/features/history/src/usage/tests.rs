@@ -15,7 +15,8 @@ fn at(seconds: u64) -> UnixTime {
 }
 
 fn store_at(seconds: u64) -> HistoryStore {
-    HistoryStore::in_memory(Clock::new(move || at(seconds).into()))
+    let cipher = swarm_raft_store::Cipher::new(&[7_u8; 32].into()).unwrap();
+    HistoryStore::in_memory(Clock::new(move || at(seconds).into()), cipher)
 }
 
 fn sample(writer: &mut Writer<'_>, seconds: u64, columns: &[(Column, f32)]) {
