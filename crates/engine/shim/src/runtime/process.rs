@@ -3,6 +3,7 @@
 //! confined identically.
 
 pub mod init;
+mod interpreter;
 
 use std::ffi::CString;
 use std::io;
@@ -240,11 +241,13 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
         args.iter().map(|arg| CString::new(arg.as_bytes()).unwrap_or_default()).collect();
     let Err(error) = nix::unistd::execv(&executable, &args);
 
-    let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
-    Failure {
-        message: format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc()),
-        code,
+    let message = format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc());
+    if error != nix::errno::Errno::ENOENT {
+        return Failure { message, code: EXIT_NOT_EXECUTABLE };
     }
+
+    let detail = interpreter::explain_missing(path).map(|detail| format!(": {detail}"));
+    Failure { message: message + &detail.unwrap_or_default(), code: NOT_FOUND }
 }
 
 /// Restores the default disposition of all signals and unblocks them. An ignored signal stays
