@@ -27,7 +27,7 @@ pub mod image_access;
 pub mod one_off;
 pub mod ports;
 pub mod problems;
-mod remedy;
+pub(crate) mod remedy;
 mod resolve;
 mod rpc;
 pub mod symptoms;

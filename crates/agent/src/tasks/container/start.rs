@@ -17,6 +17,9 @@ use crate::networks::connections::ExpectedPorts;
 use crate::tasks::controller::StepError;
 use crate::tasks::lease;
 
+/// Follows the output of a health check, which looks the same for a slow start as for a broken one.
+const NEVER_HEALTHY: &str =
+    "the check has never passed: if the application starts slowly, raise its start period";
 /// Time to wait for the engine to notice that a container has exited, in case a hook failed only
 /// because of that exit.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
@@ -123,7 +126,9 @@ impl ContainerController {
         let started_at = Instant::now();
 
         match state {
-            HealthState::Unhealthy => return Err(fatal(self.unhealthy_message())),
+            HealthState::Unhealthy => {
+                return Err(fatal(format!("{}; {NEVER_HEALTHY}", self.unhealthy_message())));
+            }
             HealthState::None => {
                 let ports = self.expected_ports().await;
                 self.connections().wait_for_ports(ports).await;

@@ -58,7 +58,7 @@ impl HistoryFlags {
             && let Some(latest) = stack.revisions.last()
         {
             output::diagnostic(format_args!(
-                "The stack was modified after revision {number}: see 'swarmctl stack diff --from \
+                "The stack differs from revision {number}: see 'swarmctl stack diff --from \
                  {number} {}'",
                 self.stack,
                 number = latest.number

@@ -40,7 +40,27 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
                 condition to on-failure or run it as a job"
             .to_owned();
     }
+    if let Some(signal) = crash_signal(task) {
+        return format!(
+            "the exit code means that the process has crashed with {signal}: check the program and \
+             its native libraries, or return to the previous image"
+        );
+    }
     format!("correct what the error or 'swarmctl service logs {name}' names")
+}
+
+/// Describes the signal with which the task's process has crashed, usually without any output. The
+/// exit code is then 128 plus the number of the signal.
+fn crash_signal(task: &Task) -> Option<&'static str> {
+    match task.status.as_ref()?.container.as_ref()?.exit_code {
+        132 => Some("SIGILL (an instruction that the node's CPU lacks)"),
+        134 => Some("SIGABRT (it has aborted itself)"),
+        135 => Some("SIGBUS (an invalid mapping, as when /dev/shm is full)"),
+        136 => Some("SIGFPE (an arithmetic error)"),
+        139 => Some("SIGSEGV (a segmentation fault)"),
+        159 => Some("SIGSYS (a system call that its seccomp profile forbids)"),
+        _ => None,
+    }
 }
 
 /// Returns the required port for which the task has waited in vain until its deadline.

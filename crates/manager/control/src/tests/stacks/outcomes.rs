@@ -13,6 +13,7 @@ use swarm_problem::list::root_causes;
 
 use super::*;
 use crate::service::problems::{Deployments, RunningTasks};
+use crate::service::remedy;
 use crate::service::symptoms::Applications;
 use crate::stack::outcome::OutcomeRecorder;
 use crate::stack::problems::FailedRevisions;
@@ -260,6 +261,25 @@ fn observations_of_a_running_task_become_problems() {
             shop.codes(),
             ["processes-oom-killed", "cpu-throttled", "mount-full", "mount-unresponsive"]
         );
+    });
+}
+
+#[test]
+fn remedy_names_the_signal_of_a_crash() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+        let service = stored::<Service>(&shop.context, "shop_web");
+
+        for (exit_code, expected) in [(139, "SIGSEGV"), (1, "service logs shop_web")] {
+            let mut task = shop.running_task();
+            let status = task.status.as_mut().unwrap();
+            status.set_state(TaskState::Failed);
+            status.container.get_or_insert_default().exit_code = exit_code;
+
+            let remedy = remedy::for_task(&shop.world.store.view(), &service, &task);
+            assert!(remedy.contains(expected), "{remedy}");
+        }
     });
 }
 
