@@ -198,12 +198,7 @@ impl Manager {
         };
         let features = Features::new(context, (config.features)(&environment));
 
-        let problems = ProblemList {
-            store: replica.store(),
-            clock: config.clock.clone(),
-            checks: features.core().problem_checks.clone(),
-            leader_state: leader_state.subscribe(),
-        };
+        let problems = ProblemList::new(features.core(), leader_state.subscribe());
 
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod managers;
 pub(crate) mod monitor;
+mod requests;
 pub(crate) mod rpc;
 
 use swarm_controller::clock::Clock;
@@ -9,6 +10,7 @@ use swarm_problem::list::root_causes;
 use swarm_problem::{Checks, Depth, Problem};
 use swarm_raft_store::{Store, View};
 
+use crate::feature::Core;
 use crate::leader::state::LeaderWatch;
 
 /// Returns the checks of the core.
@@ -39,6 +41,15 @@ pub(crate) struct ProblemList {
 }
 
 impl ProblemList {
+    /// Combines the checks of the store with those of the leader's memory.
+    pub fn new(core: &Core, leader_state: LeaderWatch) -> Self {
+        let mut checks = core.problem_checks.clone();
+        checks.add(requests::FailingRequests(leader_state.clone()));
+
+        let store = core.context.store.clone();
+        Self { store, clock: core.context.clock.clone(), checks, leader_state }
+    }
+
     /// Returns the problems without their consequences, or `None` if this manager does not lead.
     pub async fn current(&self, depth: Depth) -> Option<Vec<Problem>> {
         self.with_consequences(depth).await.map(root_causes)

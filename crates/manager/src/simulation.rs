@@ -16,13 +16,7 @@ pub use crate::manager::controllers::manager_controllers;
 
 /// Returns the controllers that a manager with `features` passes to its [`TermRunner`].
 pub fn term_controllers(features: &Features, leader_state: LeaderWatch) -> TermControllers {
-    let core = features.core();
-    let problems = ProblemList {
-        store: core.context.store.clone(),
-        clock: core.context.clock.clone(),
-        checks: core.problem_checks.clone(),
-        leader_state,
-    };
+    let problems = ProblemList::new(features.core(), leader_state);
     controllers::term_controllers(features.clone(), problems)
 }
 

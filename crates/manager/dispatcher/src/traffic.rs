@@ -35,6 +35,9 @@ const MIN_REPORTS_PER_WINDOW: u32 = 10;
 /// Interval at which the records of removed objects are dropped.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Period that [`TrafficRecords::recent_counts`] covers.
+pub const RECENT_PERIOD: Duration = Duration::from_secs(60);
+
 /// The traffic that one heartbeat reports.
 pub struct TrafficReport<'a> {
     pub node_id: &'a Id<Node>,
@@ -140,6 +143,14 @@ impl TrafficRecords {
             }
         }
         rates
+    }
+
+    /// Returns the requests that were reported for `service` within [`RECENT_PERIOD`] and
+    /// since its spec last changed, without latencies.
+    pub fn recent_counts(&self, service: &Service) -> TrafficCounts {
+        let records = self.0.lock();
+        let record = records.services.get(service.id());
+        record.map(|record| record.recent_counts(service, Instant::now())).unwrap_or_default()
     }
 
     /// Returns the requests that were reported since the previous call, by service ID.

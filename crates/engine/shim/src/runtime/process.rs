@@ -241,7 +241,8 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
         args.iter().map(|arg| CString::new(arg.as_bytes()).unwrap_or_default()).collect();
     let Err(error) = nix::unistd::execv(&executable, &args);
 
-    let message = format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc());
+    let message =
+        format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc());
     if error != nix::errno::Errno::ENOENT {
         return Failure { message, code: EXIT_NOT_EXECUTABLE };
     }

@@ -9,7 +9,7 @@ use swarm_raft_store::View;
 use super::problems::CRASH_LOOP;
 use super::remedy;
 
-const PORT_CLOSED: Kind = Kind::new(
+pub const PORT_CLOSED: Kind = Kind::new(
     "port-closed",
     Severity::Error,
     "A running task does not listen on a port that its service publishes or routes to.",

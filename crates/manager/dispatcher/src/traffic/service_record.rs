@@ -8,10 +8,11 @@ use swarm_api::{HttpTraffic, Node, Service};
 use swarm_rpc::TrafficRate;
 use tokio::time::Instant;
 
+use super::RECENT_PERIOD;
 use super::canary_record::CanaryRecord;
 use super::counts::TrafficCounts;
 
-/// Number of intervals into which the rate window is divided. Reports within one interval are
+/// Number of intervals into which a window is divided. Reports within one interval are
 /// summed, which bounds the memory per service.
 const SLOTS_PER_WINDOW: u32 = 20;
 
@@ -22,11 +23,17 @@ pub(super) struct ServiceRecord {
     pub(super) active_at: Option<Instant>,
     /// Requests since the counts were last taken.
     pub(super) counts: TrafficCounts,
-    /// Counts within the rate window, oldest first.
-    slots: VecDeque<Slot>,
+    rate_window: Window,
+    /// Requests that were reported while the service had the spec version `recent_version`.
+    recent: Window,
+    recent_version: u64,
 }
 
-/// The requests that were reported in one interval of the rate window.
+/// The counts of a sliding period, oldest first.
+#[derive(Debug, Default)]
+struct Window(VecDeque<Slot>);
+
+/// The requests that were reported in one interval of a window.
 #[derive(Debug)]
 struct Slot {
     start: Instant,
@@ -47,24 +54,20 @@ impl ServiceRecord {
             self.active_at = Some(now);
         }
         self.canary.add(service, node_id, entry);
+
+        // The errors of a release must not be attributed to its correction.
+        if self.recent_version != service.spec_version {
+            self.recent_version = service.spec_version;
+            self.recent = Window::default();
+        }
+        self.recent.add(&TrafficCounts::from_report(entry), now, RECENT_PERIOD);
     }
 
     /// Adds an entry to the counts of the last `window`.
     pub(super) fn add_to_rate(&mut self, entry: &HttpTraffic, now: Instant, window: Duration) {
         let counts = TrafficCounts::from_report(entry);
         self.counts = self.counts.saturating_add(&counts);
-
-        let TrafficCounts { requests, errors, .. } = counts;
-        match self.slots.back_mut().filter(|slot| now - slot.start < window / SLOTS_PER_WINDOW) {
-            Some(slot) => {
-                slot.requests = slot.requests.saturating_add(requests);
-                slot.errors = slot.errors.saturating_add(errors);
-            }
-            None => {
-                self.slots.retain(|slot| now - slot.start < window);
-                self.slots.push_back(Slot { start: now, requests, errors });
-            }
-        }
+        self.rate_window.add(&counts, now, window);
     }
 
     /// Returns the average rates in the last `window`.
@@ -73,17 +76,46 @@ impl ServiceRecord {
             return TrafficRate::default();
         }
 
-        let mut requests = 0.0;
-        let mut errors = 0.0;
-        for slot in self.slots.iter().filter(|slot| now - slot.start < window) {
-            requests += slot.requests as f64;
-            errors += slot.errors as f64;
-        }
-
+        let counts = self.rate_window.sum(now, window);
         TrafficRate {
-            requests_per_second: requests / window.as_secs_f64(),
-            errors_per_second: errors / window.as_secs_f64(),
+            requests_per_second: counts.requests as f64 / window.as_secs_f64(),
+            errors_per_second: counts.errors as f64 / window.as_secs_f64(),
             ..TrafficRate::default()
         }
+    }
+
+    /// Returns the requests that were reported within [`RECENT_PERIOD`], since the last
+    /// change of `service`.
+    pub(super) fn recent_counts(&self, service: &Service, now: Instant) -> TrafficCounts {
+        if self.recent_version != service.spec_version {
+            return TrafficCounts::default();
+        }
+        self.recent.sum(now, RECENT_PERIOD)
+    }
+}
+
+impl Window {
+    fn add(&mut self, counts: &TrafficCounts, now: Instant, length: Duration) {
+        let TrafficCounts { requests, errors, .. } = *counts;
+        match self.0.back_mut().filter(|slot| now - slot.start < length / SLOTS_PER_WINDOW) {
+            Some(slot) => {
+                slot.requests = slot.requests.saturating_add(requests);
+                slot.errors = slot.errors.saturating_add(errors);
+            }
+            None => {
+                self.0.retain(|slot| now - slot.start < length);
+                self.0.push_back(Slot { start: now, requests, errors });
+            }
+        }
+    }
+
+    /// Returns the requests and errors of the last `length`, without latencies.
+    fn sum(&self, now: Instant, length: Duration) -> TrafficCounts {
+        let mut sum = TrafficCounts::default();
+        for slot in self.0.iter().filter(|slot| now - slot.start < length) {
+            sum.requests = sum.requests.saturating_add(slot.requests);
+            sum.errors = sum.errors.saturating_add(slot.errors);
+        }
+        sum
     }
 }

@@ -67,6 +67,26 @@ async fn sums_the_reports_of_all_proxies() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn recent_counts_end_with_time_or_with_a_new_spec() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    let web = store.view().get::<Service>(Id::new("web")).unwrap().clone();
+    let recent = |service: &Service| {
+        let counts = records.recent_counts(service);
+        (counts.requests, counts.errors)
+    };
+
+    // The tasks of a service that was never updated have version 0.
+    report(&records, &store, "a", &[entry("web", 100, 5, 4), entry("web", 0, 3, 3)]);
+    advance(RECENT_PERIOD / 2).await;
+    report(&records, &store, "b", &[entry("web", 100, 2, 1)]);
+    assert_eq!(recent(&web), (10, 8));
+    assert_eq!(recent(&Service { spec_version: 101, ..web.clone() }), (0, 0));
+
+    advance(RECENT_PERIOD / 2).await;
+    assert_eq!(recent(&web), (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn canary_step_counts_requests_only_while_they_are_split() {
     let (store, records) = (store().await, TrafficRecords::default());
     let step = StepId::of(store.view().get(Id::new("web")).unwrap()).unwrap();

@@ -18,7 +18,9 @@ pub(super) fn explain_missing(path: &Path) -> Option<String> {
 
 fn explain_header(header: &[u8]) -> Option<String> {
     if header.starts_with(b"\x7fELF") {
-        return Some("the image lacks its dynamic loader: build it for the image's C library".into());
+        return Some(
+            "the image lacks its dynamic loader: build it for the image's C library".into(),
+        );
     }
 
     // As in the kernel, a carriage return is part of the name.
