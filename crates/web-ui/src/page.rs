@@ -132,9 +132,9 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
                 summary { "Settings" }
                 div data-load={ "/panel/settings/" (name) } data-after-change {}
             }
-            (log_panel(&format!("/log?service={name}")))
             (usage_panel(&format!("service={name}")))
             (failure_panel(&format!("/panel/failures?service={name}")))
+            (log_panel(&format!("/log?service={name}")))
             section.panel {
                 h2 { "Versions" }
                 div data-load={ "/panel/versions/" (name) } data-after-change {}

@@ -234,14 +234,20 @@ impl Chart {
 /// Renders the marks in a separate image, in which text is not stretched with the plot.
 fn render_marks(marks: &[Mark], axis: TimeAxis) -> Markup {
     let percent = |mark: &Mark| axis.position(mark.at) * 100.0;
+
+    // Where labels would overlap, that of a failure is shown, and otherwise the newest.
+    let rank = |mark: &Mark| (mark.has_failed, mark.version);
+    let hides = |other: &Mark, mark: &Mark| {
+        (percent(other) - percent(mark)).abs() < MIN_LABEL_DISTANCE && rank(other) > rank(mark)
+    };
+
     html! {
         svg.marks aria-hidden="true" {
-            @for (index, mark) in marks.iter().enumerate() {
+            @for mark in marks {
                 @let x = format!("{:.1}%", percent(mark));
-                @let next = marks.get(index + 1).map_or(f64::INFINITY, percent);
                 g.failed[mark.has_failed] {
                     line x1=(x) x2=(x) y1="0" y2="100%" {}
-                    @if next - percent(mark) >= MIN_LABEL_DISTANCE {
+                    @if !marks.iter().any(|other| hides(other, mark)) {
                         text x=(x) y="-3" { "v" (mark.version) }
                     }
                 }

@@ -33,7 +33,7 @@ pub async fn failures(client: &Client, query: FailureQuery) -> Result<Markup, Ca
         @if response.failures.is_empty() { p.muted { "No failures in the last " (since) "." } }
         @else {
             ul.findings { @for failure in &response.failures { (failure_item(failure)) } }
-            p.hint { "These are the failures of the last " (since) "." }
+            p.hint { "Recorded in the last " (since) ". Of a crash loop, three in ten minutes are kept." }
         }
     })
 }
