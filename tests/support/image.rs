@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::command::{Outcome, workspace};
 
@@ -29,7 +30,7 @@ pub fn databases() -> PathBuf {
 fn build_archive(name: &str, script: &str) -> PathBuf {
     // The threads of one process would share the temporary file.
     static BUILDING: Mutex<()> = Mutex::new(());
-    let _guard = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = BUILDING.lock();
 
     let dir = workspace().join("target").join("images");
     std::fs::create_dir_all(&dir).expect("failed to create target/images");
