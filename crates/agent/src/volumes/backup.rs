@@ -113,7 +113,7 @@ async fn make_consistent(
     // If the daemon restarted during this backup, the tasks may already be stopping. The two
     // methods that need no stop are then skipped.
     if !operation.is_finalizing() {
-        let _lock = operation.context.lock_volume(operation.volume.id()).await;
+        let lock = operation.context.lock_volume(operation.volume.id()).await;
         if operation.spec.before.is_empty() {
             match clone_paused(operation, source).await {
                 Ok(Some(clone)) => return Ok((BackupConsistency::Freeze, Some(clone))),
@@ -124,6 +124,9 @@ async fn make_consistent(
                 ),
             }
         } else if let Some(container) = dump_container(operation) {
+            // A standby pass must not hide the container, but merely delays a running command.
+            drop(lock);
+
             let started_at = SystemTime::now();
             dump(operation, &container).await?;
             let check = Job::CheckDump { source: source.to_owned(), started_at };

@@ -101,7 +101,7 @@ impl Context {
         self.assignments.borrow().clone().filter(|assignments| assignments.session_id.is_some())
     }
 
-    /// Waits until no other job pauses the volume's containers, needs them to run, or uses its
+    /// Waits until no other job pauses the volume's containers, selects one that runs, or uses its
     /// standby copy.
     pub async fn lock_volume(&self, volume_id: &Id<Volume>) -> OwnedMutexGuard<String> {
         let lock = {

@@ -278,6 +278,11 @@ async fn failover_needs_a_copy_and_is_forced_while_a_second_writer_is_possible()
     edit::<Volume>(&context, "id-data", |v| v.standby = Some(Box::new(standby.clone()))).await;
     assert!(message(fail_over(false).await).contains("is available on node a"));
 
+    let request = ListVolumeCopiesRequest { volume: "data".into() };
+    let copy_id = copies::list(&context, request).await.unwrap().copies.remove(1).id;
+    let request = PromoteVolumeCopyRequest { volume: "data".into(), copy_id };
+    assert!(message(copies::promote(&context, request).await).contains("volume failover data"));
+
     let task = Task {
         id: "t1".into(),
         node_id: "a".into(),

@@ -171,6 +171,13 @@ fn promote_in(
         return Err(ApiError::Conflict(format!("this copy of volume {name} is already current")));
     }
 
+    // A failover is not possible while another copy may be newer.
+    if chosen.role() == Role::Standby && !volume.is_in_doubt() {
+        return Err(ApiError::Conflict(format!(
+            "this is the standby copy of volume {name}: run 'swarmctl volume failover {name}'"
+        )));
+    }
+
     operation::ensure_idle(&mut volume, now)?;
     volume.retire_all_copies(now);
     keep_until_renamed(&mut volume, &source, now);
@@ -242,7 +249,10 @@ fn discard_in(
 
     let target = chosen.copy.clone().unwrap_or_default();
     for copy in &mut volume.retained {
-        copy.expired |= copy.node_id == target.node_id && copy.generation == target.generation;
+        // A kept copy has another entry for each earlier ID of its node.
+        let is_same_node = copy.node_id == target.node_id
+            || (copy.is_kept && view.get::<Node>(copy.node_id()).is_none());
+        copy.expired |= is_same_node && copy.generation == target.generation;
     }
     Ok(tx.update(volume)?)
 }

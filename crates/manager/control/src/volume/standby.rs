@@ -103,8 +103,8 @@ impl Check<View> for StandbyCopies {
                 report.add(&STANDBY_OUTDATED, Object::of(volume), cause, remedy);
             }
 
-            let kept = volume.retained.iter().find(|copy| copy.is_kept && !copy.expired);
-            if let Some(node) = kept.and_then(|copy| view.get::<Node>(copy.node_id())) {
+            let mut kept = volume.retained.iter().filter(|copy| copy.is_kept && !copy.expired);
+            if let Some(node) = kept.find_map(|copy| view.get::<Node>(copy.node_id())) {
                 let cause = format!("node {} has the copy from before a failover", node.hostname());
                 let remedy = format!(
                     "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume \

@@ -31,7 +31,10 @@ const MAX_GENERATION_GAP: u64 = 1 << 20;
 /// left.
 pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mut WakeupTime) {
     let Some(mut volume) = pass.volume_including_deleted(volume_id).cloned() else { return };
-    volume.retained.retain(|copy| pass.node(copy.node_id()).is_some());
+    // A removed node can rejoin with a new ID, so the entry of a kept copy outlives its node.
+    volume
+        .retained
+        .retain(|copy| pass.node(copy.node_id()).is_some() || (copy.is_kept && !copy.expired));
     let sealed = pass.sealed_copies(volume_id);
     if volume.pending_delete && sealed.is_empty() && volume.involved_nodes().next().is_none() {
         return pass.volumes.removed_ids.push(volume_id.to_owned());
@@ -222,7 +225,9 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], no
             && !is_retained(volume, node_id, generation)
             && volume.retained.len() < MAX_RETAINED_COPIES
         {
-            volume.retained.push(RetainedCopy::new(node_id.into(), generation, now));
+            let is_kept = volume.retained.iter().any(|c| c.is_kept && c.generation == generation);
+            let copy = RetainedCopy::new(node_id.into(), generation, now);
+            volume.retained.push(RetainedCopy { is_kept, ..copy });
         }
     }
 }

@@ -14,7 +14,7 @@ use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 
 use super::binding::sharing_services;
-use super::{set_owner, standby};
+use super::{set_owner, standby, unavailable_reason};
 use crate::lease::{LEASE_DURATION, is_singleton};
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
@@ -37,6 +37,8 @@ pub enum Obstacle {
     InDoubt,
     #[error("task {task} is not a singleton, so it may still be running on node {host}")]
     Unfenced { task: String, host: String },
+    #[error("service {service} is not a singleton, so it may still be running on node {host}")]
+    UnfencedService { service: String, host: String },
     #[error("it could lose the writes of {loss}, but max-loss is {limit}")]
     ExceedsMaxLoss { loss: String, limit: String },
     #[error("the age of its standby copy is unknown, because the leader's clock has changed")]
@@ -80,6 +82,16 @@ pub fn check_fencing(view: &View, volume: &Volume) -> Result<(), Obstacle> {
                 task: task.slot_name(),
                 host: volume.hostname.clone(),
             });
+        }
+    }
+
+    // The records of a lost node's tasks are eventually deleted, which does not stop the tasks.
+    for service in volume.bound_services.iter().filter_map(|name| view.by_name::<Service>(name)) {
+        let Some(spec) = service.task_spec().filter(|spec| !spec.singleton) else { continue };
+        let Some(found) = claim::find_mount(service, volume.name()) else { continue };
+        if claim::named_mounts(spec).any(|mount| mount.source == found.source && !mount.read_only) {
+            let service = service.name().to_owned();
+            return Err(Obstacle::UnfencedService { service, host: volume.hostname.clone() });
         }
     }
     Ok(())
@@ -207,6 +219,15 @@ fn check_automatic(
 
 fn format_loss(loss: Duration) -> String {
     duration::format(Duration::from_secs(loss.as_secs() + 1))
+}
+
+/// Returns whether the node with the current copy has become ready since `operation` started, so
+/// that the failover would lose writes without need.
+pub(super) fn has_returned(pass: &Pass<'_>, volume: &Volume, operation: &VolumeOperation) -> bool {
+    let Some(owner) = pass.owner_of(volume).filter(|owner| owner.is_ready()) else { return false };
+    let ready_since = owner.status.as_ref().and_then(|status| status.since).map(UnixTime::from);
+    let is_recent = ready_since > operation.started_at.map(UnixTime::from);
+    operation.automatic || (is_recent && unavailable_reason(pass.view, volume).is_none())
 }
 
 /// Returns the time at which the last lease of a writer on an unreachable node expires, if any.

@@ -208,8 +208,7 @@ impl Operation {
         }
 
         if kind == Kind::Failover
-            && self.state.automatic
-            && self.volumes.iter().all(|volume| pass.owner_of(volume).is_some_and(Node::is_ready))
+            && self.volumes.iter().all(|volume| failover::has_returned(pass, volume, &self.state))
         {
             return Some(Step::Cancel("the node with the current copy has returned"));
         }

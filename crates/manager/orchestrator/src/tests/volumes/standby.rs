@@ -3,6 +3,7 @@
 use swarm_api::Standby;
 
 use super::*;
+use crate::volume::failover::{Obstacle, check_fencing};
 
 /// Returns a cluster in which `db` runs on `a`, and has just completed a standby copy on `b`.
 fn world_with_standby(failover: &'static str) -> World {
@@ -89,6 +90,51 @@ fn automatic_failover_waits_for_the_lease_and_keeps_the_old_copy() {
     let kept: Vec<_> = retained.iter().filter(|copy| !copy.expired).collect();
     assert!(matches!(kept[..], [copy] if copy.node_id == "a" && copy.generation == 1), "{kept:?}");
     world.assert_runs_on("db", "b");
+}
+
+#[test]
+fn manual_failover_is_canceled_if_the_node_returns() {
+    let mut world = world_with_standby("manual");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.start_operation("data", Kind::Failover, "b");
+    world.converge_tasks();
+    world.now += SECOND;
+    world.set_node_state("a", NodeState::NodeReady);
+    world.advance_secs(30);
+
+    assert_eq!(world.phase("data"), VolumePhase::Canceled);
+    world.assert_runs_on("db", "a");
+}
+
+#[test]
+fn writer_without_a_lease_is_unfenced_even_without_a_task_record() {
+    let world = world_with_standby("manual");
+    world.set_node_state("a", NodeState::NodeDown);
+    for task in world.tasks("db") {
+        world.remove::<Task>(&task.id);
+    }
+
+    let result = check_fencing(&world.store.view(), &world.volume("data"));
+    assert!(matches!(result, Err(Obstacle::UnfencedService { .. })), "{result:?}");
+}
+
+#[test]
+fn old_copy_is_still_kept_after_its_node_rejoins_with_a_new_id() {
+    let mut world = world_with_standby("auto");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.advance_secs(30);
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Present));
+    world.remove::<Node>("a");
+    world.converge();
+
+    world.add_node("d");
+    let volume_id = world.volume("data").id;
+    let local = LocalVolume { name: "data".into(), volume_id, generation: 1, ..Default::default() };
+    world.report_volume("d", local);
+    world.advance_secs(3 * 24 * 3600);
+
+    let retained = world.volume("data").retained;
+    assert!(retained.iter().any(|copy| copy.node_id == "d" && !copy.expired), "{retained:?}");
 }
 
 #[test]
