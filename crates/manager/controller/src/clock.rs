@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use swarm_api::time::UnixTime;
 
 use self::step_filter::StepFilter;
-pub use self::step_filter::{CHECKPOINT_INTERVAL, Checkpoint};
+pub use self::step_filter::{CHECKPOINT_INTERVAL, Checkpoint, Step};
 
 /// Largest jump that is not a step.
 const STEP_TOLERANCE: Duration = Duration::from_secs(2);
@@ -75,7 +75,7 @@ impl Clock {
     pub fn checkpoint(&self) -> Checkpoint {
         match self.steps {
             Some(steps) => steps.lock().update(self.now(), Instant::now()),
-            None => Checkpoint { accepted: self.now(), step_age: None },
+            None => Checkpoint { accepted: self.now(), step: None },
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use swarm_api::time::UnixTime;
-use swarm_controller::clock::{CHECKPOINT_INTERVAL, Checkpoint, Clock};
+use swarm_controller::clock::{CHECKPOINT_INTERVAL, Checkpoint, Clock, Step};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,8 @@ const FILE: &str = "clock.json";
 struct Stored {
     /// Nanoseconds since the Unix epoch.
     accepted: i64,
-    step_age: Option<Duration>,
+    /// The time of the step in the same unit, and its age.
+    step: Option<(i64, Duration)>,
 }
 
 /// Continues from the stored checkpoint. A node that has none, because it has just joined, relies
@@ -32,7 +33,7 @@ pub(super) fn resume(state_dir: &StateDir, issued_at: SystemTime) {
         None
     });
 
-    let fallback = Checkpoint { accepted: issued_at.into(), step_age: None };
+    let fallback = Checkpoint { accepted: issued_at.into(), step: None };
     Clock::system().resume(stored.unwrap_or(fallback));
 }
 
@@ -54,12 +55,14 @@ pub(super) async fn store_checkpoints(state_dir: StateDir, cancel: CancellationT
 
 fn load(dir: &Path) -> io::Result<Option<Checkpoint>> {
     let Some(bytes) = file::read(&dir.join(FILE))? else { return Ok(None) };
-    let Stored { accepted, step_age } = serde_json::from_slice(&bytes)?;
-    Ok(Some(Checkpoint { accepted: UnixTime::from_nanos(accepted), step_age }))
+    let Stored { accepted, step } = serde_json::from_slice(&bytes)?;
+    let step = step.map(|(time, age)| Step { time: UnixTime::from_nanos(time), age });
+    Ok(Some(Checkpoint { accepted: UnixTime::from_nanos(accepted), step }))
 }
 
 fn save(dir: &Path, checkpoint: Checkpoint) -> io::Result<()> {
-    let Checkpoint { accepted, step_age } = checkpoint;
-    let stored = Stored { accepted: accepted.as_nanos(), step_age };
+    let Checkpoint { accepted, step } = checkpoint;
+    let step = step.map(|step| (step.time.as_nanos(), step.age));
+    let stored = Stored { accepted: accepted.as_nanos(), step };
     file::write(dir, FILE, &serde_json::to_vec(&stored)?)
 }

@@ -19,8 +19,17 @@ const RESTART_TOLERANCE: Duration = Duration::from_secs(15 * 60);
 pub struct Checkpoint {
     /// The time without the unconfirmed step, if any.
     pub accepted: UnixTime,
-    /// Time for which the clock has been observed to differ from `accepted`, if it does.
-    pub step_age: Option<Duration>,
+    /// The earliest step that is still on probation.
+    pub step: Option<Step>,
+}
+
+/// A step that has not been accepted yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The time with this step, but without later ones.
+    pub time: UnixTime,
+    /// Time for which the step has been observed.
+    pub age: Duration,
 }
 
 pub(super) struct StepFilter {
@@ -31,7 +40,7 @@ pub(super) struct StepFilter {
 impl StepFilter {
     /// Creates a filter that accepts `time`, which was read at `now`.
     pub(super) fn new(time: UnixTime, now: Instant) -> Self {
-        Self { state: Checkpoint { accepted: time, step_age: None }, updated_at: now }
+        Self { state: Checkpoint { accepted: time, step: None }, updated_at: now }
     }
 
     /// Continues from the `checkpoint` of an earlier process.
@@ -45,12 +54,25 @@ impl StepFilter {
     /// Records that the clock shows `time` at `now`, and returns the new state.
     pub(super) fn update(&mut self, time: UnixTime, now: Instant) -> Checkpoint {
         let elapsed = now.saturating_duration_since(self.updated_at);
-        let expected = self.state.accepted + elapsed;
-        let step_age = self.state.step_age.map_or(Duration::ZERO, |d| d.saturating_add(elapsed));
+        let mut accepted = self.state.accepted + elapsed;
+        let step = self.state.step.map(|Step { time, age }| Step {
+            time: time + elapsed,
+            age: age.saturating_add(elapsed),
+        });
+
+        // A later step in the same direction, such as each night of a machine that is switched off,
+        // does not undo the first one. But it gets a probation of the same length afterwards.
+        let earliest = accepted.min(time) - STEP_TOLERANCE;
+        let latest = accepted.max(time) + STEP_TOLERANCE;
+        let mut step = step.filter(|step| (earliest..=latest).contains(&step.time));
+        if let Some(confirmed) = step.take_if(|step| step.age >= STEP_PROBATION) {
+            accepted = confirmed.time;
+        }
 
         *self = Self::new(time, now);
-        if distance(time, expected) > STEP_TOLERANCE && step_age < STEP_PROBATION {
-            self.state = Checkpoint { accepted: expected, step_age: Some(step_age) };
+        if distance(time, accepted) > STEP_TOLERANCE {
+            let step = step.unwrap_or(Step { time, age: Duration::ZERO });
+            self.state = Checkpoint { accepted, step: Some(step) };
         }
         self.state
     }
@@ -84,8 +106,24 @@ mod tests {
     }
 
     #[test]
+    fn second_step_gets_a_whole_probation() {
+        let start = Instant::now();
+        let mut filter = StepFilter::new(START, start);
+        let mut accepted_at = |hours: u32, offset_hours: u32| {
+            filter.update(START + HOUR * (hours + offset_hours), start + HOUR * hours).accepted
+        };
+
+        accepted_at(0, 1);
+        accepted_at(23, 9000);
+        assert_eq!(accepted_at(24, 9000), START + HOUR * 25, "only the first step is confirmed");
+        accepted_at(47, 50);
+        assert_eq!(accepted_at(48, 50), START + HOUR * 49);
+        assert_eq!(accepted_at(71, 50), START + HOUR * 121);
+    }
+
+    #[test]
     fn restarts_neither_end_nor_extend_the_probation() {
-        let mut checkpoint = Checkpoint { accepted: START, step_age: None };
+        let mut checkpoint = Checkpoint { accepted: START, step: None };
         let mut time = START + HOUR * 9000;
         let mut run_for_ten_hours = || {
             let start = Instant::now();
@@ -103,7 +141,7 @@ mod tests {
 
     #[test]
     fn clock_that_is_behind_at_the_start_is_not_accepted() {
-        let checkpoint = Checkpoint { accepted: START, step_age: None };
+        let checkpoint = Checkpoint { accepted: START, step: None };
         let now = Instant::now();
         let mut filter = StepFilter::resume(checkpoint, START - HOUR * 30, now);
         assert_eq!(filter.update(START - HOUR * 29, now + HOUR).accepted, START + HOUR);
@@ -111,7 +149,7 @@ mod tests {
 
     #[test]
     fn reboot_is_no_step() {
-        let checkpoint = Checkpoint { accepted: START, step_age: None };
+        let checkpoint = Checkpoint { accepted: START, step: None };
         let time = START + CHECKPOINT_INTERVAL * 2;
         let now = Instant::now();
         assert_eq!(StepFilter::resume(checkpoint, time, now).update(time, now).accepted, time);
