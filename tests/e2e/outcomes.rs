@@ -134,7 +134,7 @@ fn release_must_listen_on_internal_ports(f: &Fixture) {
     // A task is ready only when its node has reported the ports that the label names.
     release("httpd -f -p 5432", "swarm.ready-ports=5432", "2m").ok();
 
-    let Outcome { code, stderr: error, .. } = release("httpd -f -p 6432", "", "1s");
+    let Outcome { code, stderr: error, .. } = release("httpd -f -p 127.0.0.1:5432", "", "1s");
     assert_eq!(code, Some(1), "{error}");
     for name in ["db_overlay.1", "db_host.1"] {
         let line = error.lines().find(|line| line.contains(name)).unwrap_or_default();
@@ -142,8 +142,9 @@ fn release_must_listen_on_internal_ports(f: &Fixture) {
         assert!(line.contains("set the container label swarm.ready-ports"), "{error}");
     }
 
-    release("httpd -f -p 6432", "swarm.ready-ports=6432", "2m").ok();
-    release("httpd -f -p 6432 -h /", "", "2m").ok();
+    let moved = release("httpd -f -p 6432", "", "2m");
+    assert!(moved.stderr.contains("not listen on the internal port 5432"), "{}", moved.stderr);
+    moved.ok();
     let history = f.ctl("service history --format '{{.Author}} {{.Duration}}' db_host").ok();
     let newest = history.lines().next().unwrap_or_default();
     assert!(!newest.starts_with(' ') && newest.ends_with('s'), "{history}");

@@ -185,19 +185,20 @@ impl Service {
         Some(warning)
     }
 
-    /// Describes an internal port that an update has closed. A service with public ports may give
-    /// up the others, which are often for metrics or debugging.
+    /// Describes an internal port that an update has closed. That is no failure if the task is
+    /// healthy or serves other ports.
     fn lost_internal_port(&self, tasks: &[&Task]) -> Option<String> {
         let has_label = self.task_spec()?.container.as_ref()?.labels.contains_key(LABEL);
         let has_old_task = tasks.iter().any(|task| !self.is_current_task(task));
-        if has_label || !has_old_task || self.public_ports().is_empty() {
+        if has_label || !has_old_task {
             return None;
         }
 
         for in_slot in slot::group(tasks.iter().copied()).values() {
             let mut have_run = in_slot.iter().filter(|task| task.running_since.is_some());
             let (Some(new), Some(old)) = (have_run.next(), have_run.next()) else { continue };
-            let (Some(now), Some(before)) = (new.listening(), old.listening()) else { continue };
+            let Some(before) = old.listening() else { continue };
+            let now = new.listening().cloned().unwrap_or_default();
             if new.state() != TaskState::Running || self.is_current_task(old) {
                 continue;
             }

@@ -5,10 +5,10 @@
 //! rarely, and not measurements. Ports and mounts are read only for tasks that have them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_api::readiness::{ContainerPort, ContainerPorts};
-use swarm_api::{ListeningSockets, Task, TaskObservations};
+use swarm_api::{ListeningSockets, Task, TaskObservations, TaskState};
 use swarm_engine::cgroup::usage::Throttling;
 use swarm_engine::{NetworkMounts, Phase, Pressure, PressureSources};
 use tokio::task::spawn_blocking;
@@ -52,12 +52,17 @@ pub(super) struct Observer {
     /// The counters at the start of the current throttling window.
     window: Option<(Throttling, Instant)>,
     network_mounts: NetworkMounts,
+    /// The fixed TCP sockets of the previous sample.
+    previous_sockets: Vec<String>,
 }
 
 impl Observer {
     /// Continues from the observations that a previous daemon has reported for `task`.
     pub(super) fn resume(task: &Task) -> Self {
-        Self { current: task.observations().cloned().unwrap_or_default(), ..Self::default() }
+        let current = task.observations().cloned().unwrap_or_default();
+        let previous_sockets =
+            task.listening().map(|sockets| sockets.addresses.clone()).unwrap_or_default();
+        Self { current, previous_sockets, ..Self::default() }
     }
 
     fn next_interval(&mut self, now: Instant) -> Duration {
@@ -67,6 +72,17 @@ impl Observer {
 
     fn is_starting_up(&self, now: Instant) -> bool {
         self.first_sample_at.is_none_or(|time| now - time < STARTUP_PERIOD)
+    }
+
+    /// Records the fixed sockets of a task without public ports. One that is not on a `known` port
+    /// counts only if the previous sample had it too, because it may be open only for a moment.
+    fn record_fixed_sockets(&mut self, mut sockets: ListeningSockets, known: &ContainerPorts) {
+        let previous = std::mem::replace(&mut self.previous_sockets, sockets.addresses.clone());
+        sockets.addresses.retain(|address| {
+            let port = address.rsplit(':').next().and_then(ContainerPort::parse);
+            previous.contains(address) || port.is_some_and(|port| known.contains(&port))
+        });
+        self.current.listening = (sockets != ListeningSockets::default()).then_some(sockets);
     }
 
     fn record(&mut self, pressure: &Pressure, now: Instant) {
@@ -136,7 +152,7 @@ impl ContainerController {
         let mut known = self.task.public_ports();
         let is_public = !known.is_empty();
         let has_network = self.first_network_target().is_some();
-        let is_starting_up = self.observer.lock().is_starting_up(Instant::now());
+        let is_starting_up = self.is_starting_up();
         known.extend(self.task.ready_ports());
         if !(is_public || (is_starting_up && (has_network || !known.is_empty()))) {
             return None;
@@ -148,13 +164,29 @@ impl ContainerController {
         }
 
         let all = listeners.all(&known);
-        let reported = if is_public {
-            Some(all.clone())
+        if is_public {
+            self.observer.lock().current.listening = Some(all.clone());
         } else {
-            Some(listeners.fixed(&known)).filter(|fixed| *fixed != ListeningSockets::default())
-        };
-        self.observer.lock().current.listening = reported;
+            self.observer.lock().record_fixed_sockets(listeners.fixed(&known), &known);
+        }
         Some(all)
+    }
+
+    /// Returns whether the last observation has a port that other containers can reach.
+    pub(super) fn has_open_port(&self) -> bool {
+        let observer = self.observer.lock();
+        observer.current.listening.as_ref().is_some_and(|sockets| !sockets.open_ports().is_empty())
+    }
+
+    fn is_starting_up(&self) -> bool {
+        if self.task.state() != TaskState::Running {
+            return self.observer.lock().is_starting_up(Instant::now());
+        }
+
+        // A previous daemon has started the task, and its period does not begin again.
+        let started_at = self.find_container().and_then(|container| container.started_at);
+        let started_at = UNIX_EPOCH + Duration::from_nanos(started_at.unwrap_or_default());
+        started_at.elapsed().is_ok_and(|age| age < STARTUP_PERIOD)
     }
 
     /// Returns whether the task's sockets can be distinguished from those of other tasks.
@@ -231,6 +263,18 @@ mod tests {
         {
             observer.record(&pressure(0, periods), start + Duration::from_secs(seconds));
             assert_eq!(observer.current.cpu_throttled, expected, "after {seconds}s");
+        }
+    }
+
+    #[test]
+    fn unknown_port_counts_only_in_consecutive_samples() {
+        let known = [ContainerPort::Tcp(1)].into();
+        let mut observer = Observer::default();
+        for (sample, expected) in [("[::]:1 [::]:2 [::]:3", 1), ("[::]:1 [::]:2 [::]:4", 2)] {
+            let addresses = sample.split(' ').map(String::from).collect();
+            let sockets = ListeningSockets { addresses, ..ListeningSockets::default() };
+            observer.record_fixed_sockets(sockets, &known);
+            assert_eq!(observer.current.listening.as_ref().unwrap().addresses.len(), expected);
         }
     }
 

@@ -27,6 +27,8 @@ const EXIT_DELAY: Duration = Duration::from_millis(500);
 const MIN_PORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_PORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PORT_POLL_DIVISOR: u32 = 8;
+/// Time for which a task that listens on another fixed port still waits for an inferred one.
+const MOVED_PORT_GRACE: Duration = Duration::from_secs(5);
 
 /// Time for the client of a one-off task to attach, after which the command is not run.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -121,7 +123,7 @@ impl ContainerController {
             Ok(state) => state,
             // The container has exited, which the task's next step reports.
             Err(_) if self.task.ready_ports().is_empty() => return Ok(()),
-            Err(_) => return self.wait_for_required_ports(Instant::now()).await,
+            Err(_) => return self.wait_for_required_ports(Instant::now(), HealthState::None).await,
         };
         let started_at = Instant::now();
 
@@ -135,12 +137,19 @@ impl ContainerController {
             }
             HealthState::Healthy | HealthState::Starting => {}
         }
-        self.wait_for_required_ports(started_at).await
+        self.wait_for_required_ports(started_at, state).await
     }
 
     /// Waits until the task listens on the ports that its predecessor serves, and records its
     /// sockets. A health check is no evidence of that, because it usually connects to localhost.
-    async fn wait_for_required_ports(&self, started_at: Instant) -> Result<(), StepError> {
+    ///
+    /// Nothing says that an inferred port is still wanted. A task that is healthy or has another
+    /// port is therefore ready without it, and the managers warn about the change.
+    async fn wait_for_required_ports(
+        &self,
+        started_at: Instant,
+        health: HealthState,
+    ) -> Result<(), StepError> {
         let limit = to_std_or(self.task.ready_timeout.as_ref(), defaults::READY_TIMEOUT);
         let required = self.task.ready_ports();
         if !self.has_own_sockets() {
@@ -157,6 +166,11 @@ impl ContainerController {
                 None => "its sockets cannot be listed".to_owned(),
             };
             let waited = started_at.elapsed();
+            let has_moved = waited >= MOVED_PORT_GRACE.min(limit) && self.has_open_port();
+            if self.is_inferred(port) && (health == HealthState::Healthy || has_moved) {
+                return Ok(());
+            }
+
             if waited >= limit {
                 let limit = duration::format(limit);
                 let hint = self.port_change_hint(port);
@@ -171,14 +185,22 @@ impl ContainerController {
         }
     }
 
-    /// Returns the way to give up `port` on purpose, if no setting of the service names it. It is
-    /// part of the error, because Docker clients show nothing else.
+    /// Returns whether `port` is required only because the old task had it, and no setting of the
+    /// service names it.
+    fn is_inferred(&self, port: ContainerPort) -> bool {
+        let container = self.task.container();
+        let has_label = container.is_some_and(|spec| spec.labels.contains_key(readiness::LABEL));
+        !has_label && !self.task.public_ports().contains(&port)
+    }
+
+    /// Returns the way to give up an inferred port on purpose. It is part of the error, because
+    /// Docker clients show nothing else.
     fn port_change_hint(&self, port: ContainerPort) -> String {
-        let label = readiness::LABEL;
-        let has_label = self.task.container().is_some_and(|spec| spec.labels.contains_key(label));
-        if has_label || self.task.public_ports().contains(&port) {
+        if !self.is_inferred(port) {
             return String::new();
         }
+
+        let label = readiness::LABEL;
         format!("; if that is intended, set the container label {label} to its ports or to none")
     }
 
