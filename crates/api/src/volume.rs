@@ -29,19 +29,15 @@ impl Node {
             && self.labels().is_some_and(|labels| labels.contains_key(MAINTENANCE_LABEL))
     }
 
-    /// Returns whether the stored inventory is from the snapshot from which the cluster was
-    /// recovered.
+    /// Returns whether the stored inventory predates a recovery of the cluster.
     pub fn has_outdated_inventory(&self) -> bool {
         self.inventory_status() == InventoryStatus::Outdated
     }
 
     /// Marks the stored inventory as current. `is_recovered` selects the volumes whose copies are
-    /// recorded as initial ones if this is the node's first inventory.
+    /// recorded as initial ones if this is the node's first inventory. A later one can only remove
+    /// initial copies, so that a node cannot withdraw a conflict and then cause it again.
     pub fn confirm_inventory(&mut self, is_recovered: impl Fn(&Id<Volume>) -> bool) {
-        if self.inventory_status() == InventoryStatus::Current {
-            return;
-        }
-
         let mut copies = self.sealed_copies.clone();
         for local in &self.volumes {
             let volume_id = local.volume_id.clone();
@@ -51,8 +47,12 @@ impl Node {
                 generation: local.generation,
             });
         }
-        copies.retain(|copy| Id::non_empty(&copy.volume_id).is_some_and(&is_recovered));
 
+        if self.inventory_status() == InventoryStatus::Current {
+            copies.retain(|copy| self.initial_copies.contains(copy));
+        } else {
+            copies.retain(|copy| Id::non_empty(&copy.volume_id).is_some_and(&is_recovered));
+        }
         self.initial_copies = copies;
         self.set_inventory_status(InventoryStatus::Current);
     }
@@ -74,7 +74,7 @@ impl Volume {
         self.reverted_generation != 0 && self.reverted_generation == self.generation
     }
 
-    /// Returns whether another copy may be newer than the current one, so that no task may use it.
+    /// Returns whether another copy may be newer than the current one, so that no task may start.
     pub fn is_in_doubt(&self) -> bool {
         self.awaits_inventories || !self.conflicts.is_empty()
     }

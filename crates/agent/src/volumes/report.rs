@@ -35,6 +35,8 @@ pub struct OperationKey {
 struct State {
     inventory: Option<Vec<LocalVolume>>,
     sealed_copies: Option<Vec<CopyRef>>,
+    /// The sealed copies that are standby copies.
+    standby_copies: Vec<CopyRef>,
     /// Measured sizes of managed volumes, in bytes.
     sizes: BTreeMap<CopyId, u64>,
     copies: BTreeMap<CopyId, CopyState>,
@@ -51,7 +53,8 @@ impl State {
             && let Some(volumes) = self.inventory.clone()
             && let Some(sealed_copies) = self.sealed_copies.clone()
         {
-            request.inventory = Some(VolumeInventory { volumes, sealed_copies });
+            let standby_copies = self.standby_copies.clone();
+            request.inventory = Some(VolumeInventory { volumes, sealed_copies, standby_copies });
         }
 
         for (id, state) in &self.copies {
@@ -106,19 +109,17 @@ impl Reports {
     /// Sets the states of the assigned copies, and the sealed copies among those on the disk. They
     /// change together, so that a copy is never reported as both deleted and sealed.
     pub fn set_copies(&self, states: BTreeMap<CopyId, CopyState>, on_disk: &Copies) {
-        let mut sealed_copies = Vec::new();
-        for (id, _) in on_disk.staged.iter().filter(|(_, is_sealed)| **is_sealed) {
-            let volume_id = id.volume_id.clone();
-            sealed_copies.push(CopyRef {
-                volume_id,
-                generation: id.generation,
-                ..CopyRef::default()
-            });
-        }
+        let to_ref = |id: &CopyId| CopyRef {
+            volume_id: id.volume_id.clone(),
+            generation: id.generation,
+            ..CopyRef::default()
+        };
+        let sealed = on_disk.staged.iter().filter(|(_, is_sealed)| **is_sealed);
 
         self.0.send_modify(|state| {
             state.copies = states;
-            state.sealed_copies = Some(sealed_copies);
+            state.sealed_copies = Some(sealed.map(|(id, _)| to_ref(id)).collect());
+            state.standby_copies = on_disk.standby.iter().map(to_ref).collect();
         });
     }
 

@@ -14,6 +14,7 @@ use swarm_shim::exit::now_nanos;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use super::standby::STANDBY_SEAL;
 use super::{
     CopyId, MAX_NAME_LEN, VOLUME_DATA_DIR, Volume, VolumeAction, VolumeStore, check_name, device,
     record,
@@ -38,6 +39,8 @@ pub struct Copies {
     pub active: BTreeMap<String, ActiveCopy>,
     /// Staged copies, and whether each is complete.
     pub staged: BTreeMap<CopyId, bool>,
+    /// The complete staged copies that are standby copies.
+    pub standby: BTreeSet<CopyId>,
     pub retired: BTreeSet<CopyId>,
 }
 
@@ -82,7 +85,11 @@ impl VolumeStore {
         for name in entry_names(&dir)? {
             match parse_dir_name(&name) {
                 Some((id, STAGED)) => {
-                    copies.staged.insert(id, dir.join(&name).join(SEAL_FILE).try_exists()?);
+                    let seal = read_marker(&dir.join(&name).join(SEAL_FILE))?;
+                    if seal.as_deref() == Some(STANDBY_SEAL) {
+                        copies.standby.insert(id.clone());
+                    }
+                    copies.staged.insert(id, seal.is_some());
                 }
                 Some((id, RETIRED)) => {
                     copies.retired.insert(id);

@@ -16,7 +16,7 @@ use crate::EngineError;
 const STANDBY_FILE: &str = "standby.json";
 /// Content of the seal. It is not the ID of a pass, so a spare that is still sealed after a crash is
 /// never taken for the result of one.
-const STANDBY_SEAL: &str = "standby";
+pub(super) const STANDBY_SEAL: &str = "standby";
 
 /// Description of the data of a standby copy. It is exchanged together with the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -163,6 +163,9 @@ impl Writer<'_> {
 
         let mut node = Node { volumes, sealed_copies, ..node.clone() };
         node.confirm_inventory(|id| view.get::<Volume>(id).is_some_and(is_recovered));
+        let standby_copies = inventory::sanitize_copies(self.node_id, &reported.standby_copies);
+        node.initial_copies.retain(|copy| !standby_copies.contains(copy));
+
         if self.passes_rate_limit() && self.fits_in_commit(node.encoded_len()) {
             self.tx.update(node)?;
         }

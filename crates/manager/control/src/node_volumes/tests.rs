@@ -176,7 +176,21 @@ async fn only_the_first_inventory_after_a_recovery_has_initial_copies() {
     assert!(!report("b", Vec::new()).await.has_outdated_inventory());
     let late = report("b", vec![copy.clone()]).await;
     assert_eq!((&*late.sealed_copies[0].node_id, late.initial_copies.len()), ("b", 0));
-    assert_eq!(report("c", vec![copy.clone()]).await.initial_copies, [copy]);
+    assert_eq!(report("c", vec![copy.clone()]).await.initial_copies, std::slice::from_ref(&copy));
+
+    // A copy that was withdrawn does not count again.
+    report("c", Vec::new()).await;
+    assert_eq!(report("c", vec![copy.clone()]).await.initial_copies, []);
+
+    let inventory = Some(VolumeInventory {
+        sealed_copies: vec![copy.clone()],
+        standby_copies: vec![copy],
+        ..Default::default()
+    });
+    let request = ReportVolumesRequest { inventory, ..Default::default() };
+    cluster.service.report(Id::new("a"), &request).await.unwrap();
+    let former_standby = cluster.world.get_node("a");
+    assert_eq!((former_standby.sealed_copies.len(), former_standby.initial_copies.len()), (1, 0));
 }
 
 #[tokio::test]

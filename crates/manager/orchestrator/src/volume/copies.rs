@@ -53,7 +53,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     }
     retain_outdated_copies(&mut volume, &reported, pass.now);
     if volume.pending_delete || !volume.is_in_doubt() {
-        expire_uncommitted_copies(pass, &mut volume, &sealed);
+        retire_sealed_copies(pass, &mut volume, &sealed);
     }
 
     clock_skew::correct_retention(pass, &mut volume);
@@ -177,9 +177,10 @@ fn is_expected(volume: &Volume, copy: &CopyRef) -> bool {
         || operation.is_some_and(|operation| operation.generation == copy.generation)
 }
 
-/// Makes the nodes delete the sealed copies of operations that ended without a commit. A node
-/// cannot decide that, because recovered managers may have lost the commit.
-fn expire_uncommitted_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef]) {
+/// Records the sealed copies that nothing refers to. That of an operation that ended without a
+/// commit expires at once, which a node cannot decide: recovered managers may have lost the commit.
+/// Any other, such as the standby copy of a node that has rejoined, may be the only data left.
+fn retire_sealed_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef]) {
     for &copy in sealed {
         let node_id = Id::new(&copy.node_id);
         let status = pass.node(node_id).map(Node::inventory_status);
@@ -190,7 +191,12 @@ fn expire_uncommitted_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&Co
             && volume.retained.len() < MAX_UNEXPIRED_COPIES
         {
             let retained = RetainedCopy::new(copy.node_id.clone(), copy.generation, pass.now);
-            volume.retained.push(RetainedCopy { expired: true, ..retained });
+            let expired = volume.history.iter().any(|operation| {
+                matches!(operation.kind(), VolumeOperationKind::Move | VolumeOperationKind::Restore)
+                    && operation.generation == copy.generation
+                    && operation.phase() != swarm_api::VolumePhase::Succeeded
+            });
+            volume.retained.push(RetainedCopy { expired, ..retained });
         }
     }
 }

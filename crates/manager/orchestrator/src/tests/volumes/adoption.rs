@@ -246,8 +246,26 @@ fn worker_cannot_stop_the_task_by_reporting_a_copy() {
         }
 
         let retained = world.volume("data").retained;
-        assert!(retained.len() == 2 && retained.iter().all(|c| c.node_id == "c" && c.expired));
+        assert!(retained.len() == 2 && retained.iter().all(|c| c.node_id == "c" && !c.expired));
     }
+}
+
+#[test]
+fn sealed_copy_of_a_failed_move_expires_at_once() {
+    let mut world = world_with_db(|_| {});
+    world.start_operation("data", Kind::Move, "b");
+    let volume_id = world.volume("data").id;
+    world.edit::<Node>("b", |node| {
+        let copy = CopyRef { node_id: "b".into(), volume_id: volume_id.clone(), generation: 2 };
+        node.sealed_copies = vec![copy];
+        node.set_inventory_status(InventoryStatus::Current);
+    });
+    world.run_passes();
+    assert_eq!(world.volume("data").retained, []);
+
+    world.report_stage("data", VolumeStage::Failed);
+    world.run_passes();
+    assert!(world.volume("data").retained[0].expired);
 }
 
 #[test]
