@@ -33,8 +33,7 @@ impl<'a> Converter<'a> {
             env: self.environment(service, &mut secrets),
             mounts: self.mounts(service),
             secrets,
-            configs: [self.config_references(service), self.repository_file_references(service)]
-                .concat(),
+            configs: self.config_references(service),
             healthcheck: self.healthcheck(service),
             post_start: self.hooks(service, "post_start"),
             pre_stop: self.hooks(service, "pre_stop"),
@@ -46,6 +45,9 @@ impl<'a> Converter<'a> {
             cap_drop,
             ..ContainerSpec::default()
         };
+
+        let repository_files = self.repository_file_references(service, &container);
+        container.configs.extend(repository_files);
 
         self.apply_host_access(service, &mut container);
         let insecure = insecure_settings(&container);

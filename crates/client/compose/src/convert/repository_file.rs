@@ -10,7 +10,8 @@ use std::{fs, io};
 
 use swarm_api::mount::Type;
 use swarm_api::{
-    Annotations, ConfigReference, ConfigSpec, FileTarget, Mount, defaults, id, limits,
+    Annotations, ConfigReference, ConfigSpec, ContainerSpec, FileTarget, Mount, defaults, id,
+    limits,
 };
 
 use super::Converter;
@@ -28,6 +29,8 @@ const MAX_ENTRIES: usize = 200;
 /// Size of the tmpfs of a directory, which holds only the mount points of its files.
 const DIRECTORY_SIZE_BYTES: i64 = 64 << 10;
 const DIRECTORY_MODE: u32 = 0o755;
+const CONFIDENTIAL_FILE_ERROR: &str = "it holds a secret or variables, and every viewer could read \
+    it as a config: move it out of the mounted directory, or mount it with 'secrets'";
 /// Template that expands to an empty file, because the data of a config cannot be empty.
 const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
 
@@ -62,37 +65,87 @@ impl<'a> Converter<'a> {
         })
     }
 
-    /// Returns the references that replace the service's mounts of repository files.
-    pub fn repository_file_references(&mut self, service: &View<'a>) -> Vec<ConfigReference> {
-        let mut references = Vec::new();
-        let Some(volumes) = service.get("volumes") else { return references };
-
+    /// Returns the references that replace the service's mounts of repository files. `container`
+    /// has the service's other mounts, configs and secrets.
+    pub fn repository_file_references(
+        &mut self,
+        service: &View<'a>,
+        container: &ContainerSpec,
+    ) -> Vec<ConfigReference> {
         // The conversion of the mounts reports a value that is not a list.
-        for item in volumes.items().unwrap_or_default() {
-            if self.is_repository_mount(&item) {
-                let files = self.convert_repository_mount(&item);
-                references.extend(self.report.ok_or_record(files).unwrap_or_default());
+        let mut items =
+            service.get("volumes").and_then(|list| list.items().ok()).unwrap_or_default();
+        items.retain(|item| self.is_repository_mount(item));
+
+        let mut targets = mount_targets(container);
+        for item in &items {
+            if let Ok((_, target)) = self.source_and_target(item) {
+                targets.push(target.into());
             }
+        }
+
+        let mut references = Vec::new();
+        for item in &items {
+            let files = self.convert_repository_mount(item, &targets);
+            references.extend(self.report.ok_or_record(files).unwrap_or_default());
         }
         references
     }
 
+    /// Converts one mount. `targets` are those of all mounts of the container.
     fn convert_repository_mount(
         &mut self,
         item: &View<'a>,
+        targets: &[PathBuf],
     ) -> Result<Vec<ConfigReference>, Diagnostic> {
         let (source, target) = self.source_and_target(item)?;
         let unusable = |path: &Path, error: io::Error| {
             item.error(format!("failed to mount {} of the repository: {error}", path.display()))
         };
 
-        let files = self.list_files(&source, target).map_err(|error| unusable(&source, error))?;
+        // A deeper mount, such as a volume on `/app/data`, hides that part of the directory.
+        let root = Path::new(&target);
+        let nested: Vec<&PathBuf> =
+            targets.iter().filter(|other| other.starts_with(root) && *other != root).collect();
+        let mut files =
+            self.list_files(&source, target).map_err(|error| unusable(&source, error))?;
+        files
+            .retain(|(_, target)| !nested.iter().any(|other| Path::new(target).starts_with(other)));
+
+        let confidential = self.confidential_files();
         let mut references = Vec::new();
         for (path, target) in files {
+            let is_dotenv = path.file_name().is_some_and(|name| name == ".env");
+            let host_path = self.context.access.host_path(&path);
+            if is_dotenv || host_path.is_ok_and(|host_path| confidential.contains(&host_path)) {
+                return Err(unusable(&path, io::Error::other(CONFIDENTIAL_FILE_ERROR)));
+            }
+
             let reference = self.add_repository_file(&path, target, &item.node.position);
             references.push(reference.map_err(|error| unusable(&path, error))?);
         }
         Ok(references)
+    }
+
+    /// Returns the resolved paths of the stack's secret files and env files.
+    fn confidential_files(&self) -> Vec<PathBuf> {
+        let section =
+            |key: &str| self.root.get(key).and_then(|map| map.entries().ok()).unwrap_or_default();
+
+        let mut names = Vec::new();
+        for (_, secret) in section("secrets") {
+            names.extend(secret.get("file"));
+        }
+        for (_, service) in section("services") {
+            let env_files = service.get("env_file").and_then(|list| list.items().ok());
+            names.extend(env_files.iter().flatten().filter_map(|item| item.get("path")));
+        }
+
+        let mut paths = Vec::new();
+        for name in names.iter().filter_map(|name| name.str().ok()) {
+            paths.extend(self.context.access.host_path(&self.context.resolve_path(name)).ok());
+        }
+        paths
     }
 
     fn source_and_target(&self, item: &View<'a>) -> Result<(PathBuf, String), Diagnostic> {
@@ -170,6 +223,19 @@ impl<'a> Converter<'a> {
         let file = FileTarget { name: target, uid: "0".into(), gid: "0".into(), mode };
         Ok(ConfigReference { config_id: String::new(), config_name: name, file: Some(file) })
     }
+}
+
+/// Returns the absolute targets of a container's mounts, configs and secrets.
+fn mount_targets(container: &ContainerSpec) -> Vec<PathBuf> {
+    let mut targets: Vec<PathBuf> =
+        container.mounts.iter().map(|mount| PathBuf::from(&mount.target)).collect();
+    for file in container.configs.iter().filter_map(|config| config.file.as_ref()) {
+        targets.push(Path::new("/").join(&file.name));
+    }
+    for file in container.secrets.iter().filter_map(|secret| secret.file.as_ref()) {
+        targets.push(Path::new("/run/secrets").join(&file.name));
+    }
+    targets
 }
 
 /// Returns a key that is recognizable, and distinct for files of the same name.

@@ -141,3 +141,40 @@ fn partial_project_omits_missing_data_and_rejects_unset_variables() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+fn load_repository(service: &str, top_level: &str) -> Result<Stack, ComposeErrors> {
+    let compose = format!("services: {{web: {{image: i, {service}}}}}\n{top_level}");
+    let dir = TestDir::new(&[
+        ("compose.yaml", compose.as_str()),
+        ("app/config", "A=1"),
+        ("app/data/seed", "B=1"),
+        ("app/main", "C=1"),
+        ("other/.env", "D=1"),
+        ("production", "E=1"),
+    ]);
+    let access = ConfinedDirectory::open(&dir.path("")).unwrap();
+    crate::load(&LoadOptions { name: Some("shop".into()), ..LoadOptions::new(access) })
+}
+
+#[test]
+fn repository_directory_does_not_expose_secrets() {
+    for (service, top_level) in [
+        ("volumes: ['./app:/app:ro']", "secrets: {s: {file: app/data/seed}}"),
+        ("volumes: ['./app:/app:ro'], env_file: ./app/config", ""),
+        ("volumes: ['./other:/app:ro']", ""),
+    ] {
+        let error = load_repository(service, top_level).unwrap_err().to_string();
+        assert!(error.contains("every viewer could read it"), "{service}: {error}");
+    }
+}
+
+#[test]
+fn nested_mounts_hide_files_of_repository_directory() {
+    let volumes = "volumes: ['./app:/app:ro', './production:/app/config:ro', 'data:/app/data']";
+
+    let stack = load_repository(volumes, "volumes: {data: {}}").unwrap();
+
+    let mut contents: Vec<&[u8]> = stack.configs.iter().map(|c| c.spec.data.as_slice()).collect();
+    contents.sort_unstable();
+    assert_eq!(contents, [b"C=1", b"E=1"]);
+}
