@@ -1,5 +1,6 @@
 //! Registers the parts of this feature with a manager.
 
+use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -15,7 +16,7 @@ use crate::failures::Restarts;
 use crate::recorder::Recorder;
 use crate::replication::{ReplicationService, Replicator};
 use crate::rpc::HistoryService;
-use crate::store::{HistoryStore, Maintenance};
+use crate::store::{HistoryError, HistoryStore, Maintenance};
 use crate::usage::sampler::Sampler;
 
 /// Subdirectory of the manager's state directory.
@@ -56,10 +57,15 @@ impl History {
     }
 }
 
-/// A failure must not delay the removal of an old key. The store is then rebuilt when it is read.
-async fn reseal(store: HistoryStore) {
-    if let Err(error) = store.reseal().await {
-        tracing::warn!(%error, "failed to re-encrypt the history");
+/// After an error, the manager retries the rotation and reports it as a failing job.
+async fn reseal(store: HistoryStore) -> io::Result<()> {
+    match store.reseal().await {
+        // A damaged store was deleted, so nothing needs the old key.
+        Err(error @ HistoryError::Damaged(_)) => {
+            tracing::warn!(%error, "failed to re-encrypt the history");
+            Ok(())
+        }
+        result => result.map_err(io::Error::other),
     }
 }
 

@@ -9,8 +9,9 @@ use super::Replica;
 use crate::disk::keys::DataKeys;
 use crate::disk::seal::Sealer;
 
-/// Re-encrypts a file with [`Cipher::seal`]. What it leaves unchanged becomes unreadable.
-pub type ResealHook = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+/// Re-encrypts a file with [`Cipher::seal`]. An error fails the rotation, which keeps the old
+/// keys until it is retried.
+pub type ResealHook = Arc<dyn Fn() -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
 
 /// Encrypts and decrypts records. It follows the rotations of the key.
 #[derive(Clone)]

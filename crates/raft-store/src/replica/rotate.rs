@@ -43,7 +43,8 @@ impl Replica {
 
         let hooks = self.0.reseal_hooks.lock().clone();
         for hook in hooks {
-            hook().await;
+            // The replica's own files are intact, so it keeps running.
+            hook().await.map_err(fatal_error)?;
         }
 
         self.0.sealer.remove_old_keys();

@@ -80,3 +80,24 @@ async fn rotates_key_of_uninitialized_replica() {
     assert_eq!(replica.raft_id(), Some(7));
     replica.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_key_is_kept_until_other_files_are_resealed() {
+    let cluster = TestCluster::new();
+    let replica = cluster.open(1).await;
+    let cipher = replica.cipher();
+    let record = cipher.seal(b"", b"old").unwrap();
+
+    let results = parking_lot::Mutex::new(vec![Ok(()), Err(std::io::Error::other("disk error"))]);
+    let hook: crate::ResealHook =
+        Arc::new(move || Box::pin(std::future::ready(results.lock().pop().unwrap())));
+    replica.on_reseal(hook);
+
+    replica.rotate_data_key(&NEW_KEY).await.unwrap_err();
+    assert_eq!(cipher.unseal(b"", &record).unwrap(), b"old");
+    assert_eq!(replica.watch_fatal_error().borrow().clone(), None);
+
+    replica.rotate_data_key(&NEW_KEY).await.unwrap();
+    cipher.unseal(b"", &record).unwrap_err();
+    replica.shutdown().await;
+}
