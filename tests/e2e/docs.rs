@@ -245,6 +245,8 @@ fn storage_pages() {
 
     let _rclone = volume_plugins::start_rclone(&cluster, "m1");
     assert_contains(&run("docs/how-to/volume-plugins.md", &cluster), &["ls /data\nhello"]);
+
+    assert_contains(&run("docs/how-to/standby.md", &cluster), &["will be lost", "kept"]);
 }
 
 #[test]
