@@ -122,6 +122,10 @@ mod tests {
             "differential::generated_configurations_match_docker",
             "differential::generated_images_have_the_same_files_as_in_docker",
             "differential::services_that_docker_rejects_are_rejected",
+            "volumes::recipes::documented_recipes_restore_a_consistent_database",
+            "volumes::standby::qualification::databases_fail_over_on_ext4",
+            "volumes::standby::qualification::databases_fail_over_on_xfs",
+            "volumes::standby::qualification::pass_sends_only_changes",
         ];
         assert_eq!(selection.deferred, expected);
     }
