@@ -83,6 +83,9 @@ fn tracking_root() -> Option<PathBuf> {
 /// empty. Kills any remaining processes, such as a container that was still being created. Returns
 /// an error message for each failure.
 pub(crate) fn remove(path: &str) -> Vec<String> {
+    // On cgroup v1, the processes of a paused container do not exit until they are thawed.
+    thaw_tree(&v1_freezer(path));
+
     let mut failures = Vec::new();
     for root in hierarchies() {
         let dir = root.join(path);
@@ -104,6 +107,22 @@ pub(crate) fn remove(path: &str) -> Vec<String> {
     }
 
     failures
+}
+
+fn v1_freezer(path: &str) -> PathBuf {
+    Path::new(CGROUP_ROOT).join("freezer").join(path)
+}
+
+/// Thaws the cgroup at `dir` and its descendants, if it exists. A failure shows in their removal.
+fn thaw_tree(dir: &Path) {
+    let Ok(entries) = std::fs::read_dir(dir) else { return };
+    let _ = std::fs::write(dir.join("freezer.state"), "THAWED");
+
+    for entry in entries.flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            thaw_tree(&entry.path());
+        }
+    }
 }
 
 /// Returns the root of every cgroup hierarchy, for both cgroup v1 and v2.
@@ -158,6 +177,13 @@ mod tests {
         let procs_file = create(&path).expect("this test requires root and writable cgroups");
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         std::fs::write(procs_file, child.id().to_string()).unwrap();
+        if v1_freezer("").exists() {
+            let paused = v1_freezer(&path).join("paused");
+            std::fs::create_dir_all(&paused).unwrap();
+            std::fs::write(paused.join("cgroup.procs"), child.id().to_string()).unwrap();
+            std::fs::write(paused.join("freezer.state"), "FROZEN").unwrap();
+        }
+
         assert_eq!(remove(&path), Vec::<String>::new());
         assert!(!child.wait().unwrap().success());
         assert!(hierarchies().iter().all(|root| !root.join(&path).exists()));
