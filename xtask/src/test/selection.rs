@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn whole_suite_defers_tests_with_unstable_tools() {
-        let selection = select_in_workspace(&[]).unwrap();
+        let mut selection = select_in_workspace(&[]).unwrap();
+        selection.deferred.sort();
 
         assert!(!selection.tools.contains("docker-engine"));
         let expected = [
