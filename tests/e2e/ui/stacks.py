@@ -92,7 +92,8 @@ def fail_release(page):
     check_layout(page, PHONE, "dark")
     check_layout(page, DESKTOP, "light")
     page.locator("#needs-attention").get_by_role("link", name="shop_web").click()
-    expect(page.locator(".findings pre")).to_contain_text("no such table")
+    # The list of recorded failures has the same lines, once per crash.
+    expect(page.locator(".findings pre:not(.log-lines)").first).to_contain_text("no such table")
     click(page, "shop", "History")
     expect(page.locator("tbody tr").first).to_contain_text("non-zero exit (3)")
 
