@@ -1,10 +1,9 @@
 //! A package file and its checksum. All functions perform blocking I/O.
 
 use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use tempfile::TempPath;
 
 use crate::error::PackageError;
@@ -13,7 +12,6 @@ use crate::error::PackageError;
 const CHECKSUMS_FILE: &str = "SHA256SUMS";
 /// Upper bound for the ratio of the extracted size to the size of a compressed package.
 const COMPRESSION_RATIO: u64 = 4;
-const READ_BUFFER_SIZE: usize = 1 << 20;
 
 /// Format of a package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,30 +91,14 @@ impl PackageFile {
         format: Format,
         temp: Option<TempPath>,
     ) -> Result<Self, PackageError> {
-        let (size, sha256) = checksum(&path).map_err(PackageError::read(&path))?;
+        let file = File::open(&path).map_err(PackageError::read(&path))?;
+        let (size, sha256) = swarm_release::checksum(file).map_err(PackageError::read(&path))?;
 
         let is_compressed = path.extension().is_none_or(|extension| extension != "tar");
         let extracted = if is_compressed { size * COMPRESSION_RATIO } else { size };
         let required_space = size + 2 * extracted;
 
         Ok(Self { path, name, format, size, required_space, sha256, _temporary: temp })
-    }
-}
-
-/// Returns the size of the file and its hexadecimal SHA-256 checksum.
-fn checksum(path: &Path) -> io::Result<(u64, String)> {
-    let mut file = File::open(path)?;
-    let mut context = Context::new(&SHA256);
-    let mut buffer = vec![0; READ_BUFFER_SIZE];
-    let mut size = 0;
-
-    loop {
-        let length = file.read(&mut buffer)?;
-        if length == 0 {
-            return Ok((size, hex::encode(context.finish())));
-        }
-        context.update(&buffer[..length]);
-        size += length as u64;
     }
 }
 
