@@ -19,11 +19,14 @@ use support::{Cluster, Container, DEFAULT_TIMEOUT};
 
 const NODES: [&str; 3] = ["m1", "m2", "m3"];
 const RULE_COUNT: usize = 1000;
-/// Number of measurements with and without rules. They alternate, so that both meet the same noise.
-const ROUNDS: usize = 11;
+/// Number of times that the rules move to the other network, which cancels any difference between the two.
+const PHASES: usize = 4;
+/// Number of pairs of samples in a phase. The speed of a virtual machine varies by more than the
+/// target from one second to the next, so the samples are short and many.
+const ROUNDS: usize = 50;
 const CHANGES: usize = 30;
-const STREAM_TIME: Duration = Duration::from_millis(700);
-const CONNECTIONS: u32 = 4000;
+const STREAM_TIME: Duration = Duration::from_millis(80);
+const CONNECTIONS: u32 = 200;
 
 const STREAM_PORT: u16 = 5001;
 const CONNECT_PORT: u16 = 5002;
@@ -32,60 +35,117 @@ const MARKER_PORTS: [u16; 2] = [5003, 5004];
 
 fn main() {
     let cluster = Cluster::on_lan(3, 0);
-    cluster.shell("m1", "swarmctl network create --opt encrypted=false net").ok();
-    for service in ["client", "server"] {
-        cluster.create_idle(service, "--network net --mode global");
-        cluster.wait_running("m1", service, NODES.len());
-    }
+    let networks = ["a", "b"].map(|name| Network::create(&cluster, name));
 
-    let markers = NODES.map(|node| Marker::new(&cluster, node));
-    measure_cost(&cluster, &markers);
-    measure_changes(&cluster, &markers);
+    measure_cost(&cluster, &networks);
+    networks[1].set_restricted(&cluster, false);
+    measure_changes(&cluster, &networks[0]);
 }
 
-fn measure_cost(cluster: &Cluster, markers: &[Marker]) {
-    let client = cluster.wait_container("client", "m1");
-    let server = cluster.wait_container("server", "m2");
-    let address = server.address();
-    serve(&server);
+/// A network with a global client service and a global server service.
+struct Network {
+    client_service: String,
+    server_service: String,
+    /// The client on the first node, and the address of the server on the second.
+    client: Container,
+    server_address: String,
+    markers: [Marker; 3],
+}
 
+impl Network {
+    fn create(cluster: &Cluster, name: &str) -> Self {
+        cluster.shell("m1", &format!("swarmctl network create --opt encrypted=false {name}")).ok();
+        let services = ["client", "server"].map(|role| format!("{name}-{role}"));
+        for service in &services {
+            cluster.create_idle(service, &format!("--network {name} --mode global"));
+            cluster.wait_running("m1", service, NODES.len());
+        }
+
+        let [client_service, server_service] = services;
+        let server = cluster.wait_container(&server_service, "m2");
+        serve(&server);
+        Self {
+            client: cluster.wait_container(&client_service, "m1"),
+            server_address: server.address(),
+            markers: NODES.map(|node| {
+                let client = cluster.wait_container(&client_service, node);
+                Marker::new(client, &cluster.wait_container(&server_service, node))
+            }),
+            client_service,
+            server_service,
+        }
+    }
+
+    /// Adds or removes the rules of both services, and waits until that is in force.
+    fn set_restricted(&self, cluster: &Cluster, is_restricted: bool) {
+        let marker = is_restricted.then_some(MARKER_PORTS[0]);
+        set_rules(cluster, &self.client_service, "--allow-egress", &self.server_service, marker);
+        self.set_ingress(cluster, marker);
+        self.wait_for(MARKER_PORTS[1], !is_restricted);
+    }
+
+    fn set_ingress(&self, cluster: &Cluster, marker: Option<u16>) {
+        set_rules(cluster, &self.server_service, "--allow-ingress", &self.client_service, marker);
+    }
+
+    fn wait_for(&self, port: u16, is_allowed: bool) {
+        self.markers.iter().for_each(|node| node.wait_for(port, is_allowed));
+    }
+
+    fn measure(&self, workload: fn(&str) -> f64) -> f64 {
+        self.client.in_netns(|| workload(&self.server_address))
+    }
+}
+
+/// Alternates between a network with rules and one without. Changing the rules for each sample
+/// would measure the daemons' work on that change, which competes for the same CPUs.
+fn measure_cost(cluster: &Cluster, networks: &[Network; 2]) {
     // The samples without rules, and those with rules.
     let mut streams = [Vec::new(), Vec::new()];
     let mut rates = [Vec::new(), Vec::new()];
-    for sample in 0..2 * ROUNDS {
-        let with_rules = sample % 2;
-        let marker = (with_rules == 1).then_some(MARKER_PORTS[0]);
-        set_rules(cluster, "client", "--allow-egress", marker);
-        set_rules(cluster, "server", "--allow-ingress", marker);
-        markers.iter().for_each(|node| node.wait_for(MARKER_PORTS[1], with_rules == 0));
+    for phase in 0..PHASES {
+        let pair = [&networks[phase % 2], &networks[(phase + 1) % 2]];
+        pair[0].set_restricted(cluster, false);
+        pair[1].set_restricted(cluster, true);
 
-        streams[with_rules].push(client.in_netns(|| stream(&address)));
-        rates[with_rules].push(client.in_netns(|| connection_rate(&address)));
+        sample_pair(pair, stream, &mut streams);
+        sample_pair(pair, connection_rate, &mut rates);
     }
 
     print_cost("TCP stream", "Gbit/s", &streams);
     print_cost("connection rate", "1/s", &rates);
 }
 
+/// Appends [`ROUNDS`] samples for each of the two networks, which take turns in going first.
+fn sample_pair(pair: [&Network; 2], workload: fn(&str) -> f64, samples: &mut [Vec<f64>; 2]) {
+    for round in 0..ROUNDS {
+        for side in [round % 2, (round + 1) % 2] {
+            samples[side].push(pair[side].measure(workload));
+        }
+    }
+}
+
 /// Measures from the start of the command, which includes the client and the Raft commit.
-fn measure_changes(cluster: &Cluster, markers: &[Marker]) {
-    set_rules(cluster, "client", "--allow-egress", None);
+fn measure_changes(cluster: &Cluster, network: &Network) {
+    let Network { client_service, server_service, markers, .. } = network;
+    set_rules(cluster, client_service, "--allow-egress", server_service, None);
+    network.set_ingress(cluster, Some(MARKER_PORTS[0]));
 
     let mut times = Vec::new();
     for change in 0..CHANGES {
         let (old, new) = (MARKER_PORTS[change % 2], MARKER_PORTS[(change + 1) % 2]);
-        markers.iter().for_each(|node| node.wait_for(new, false));
+        network.wait_for(new, false);
 
         let start = Instant::now();
         thread::scope(|scope| {
-            scope.spawn(|| set_rules(cluster, "server", "--allow-ingress", Some(new)));
-            markers.iter().for_each(|node| node.wait_for(new, true));
+            scope.spawn(|| network.set_ingress(cluster, Some(new)));
+            network.wait_for(new, true);
             times.push(start.elapsed().as_secs_f64() * 1000.0);
         });
         assert!(markers.iter().all(|node| !node.responds(old, Duration::from_millis(5))));
     }
 
-    times.sort_by(f64::total_cmp);
+    let times = sorted(times);
     for (name, time) in [("p50", times[CHANGES / 2]), ("max", times[CHANGES - 1])] {
         println!(
             "change of {RULE_COUNT} policy rules in force on all nodes, {name}\tms\t{time:.1}"
@@ -94,11 +154,10 @@ fn measure_changes(cluster: &Cluster, markers: &[Marker]) {
 }
 
 /// Sets the rules of one direction, which allow the UDP port `marker`, or removes them.
-fn set_rules(cluster: &Cluster, service: &str, flag: &str, marker: Option<u16>) {
+fn set_rules(cluster: &Cluster, service: &str, flag: &str, peer: &str, marker: Option<u16>) {
     let mut rules = vec!["any".to_owned()];
     if let Some(marker) = marker {
         // No two of these can be merged, and the one that matches comes last.
-        let peer = if service == "client" { "server" } else { "client" };
         rules = (1..RULE_COUNT).map(|number| unused_rule(number, peer)).collect();
         rules.push(format!("service={peer},port={STREAM_PORT}-{CONNECT_PORT},port={marker}/udp"));
     }
@@ -123,8 +182,7 @@ struct Marker {
 }
 
 impl Marker {
-    fn new(cluster: &Cluster, node: &str) -> Self {
-        let server = cluster.wait_container("server", node);
+    fn new(client: Container, server: &Container) -> Self {
         for port in MARKER_PORTS {
             let socket = server.in_netns(|| UdpSocket::bind(("0.0.0.0", port))).unwrap();
             thread::spawn(move || {
@@ -133,7 +191,7 @@ impl Marker {
                 }
             });
         }
-        Self { client: cluster.wait_container("client", node), server_address: server.address() }
+        Self { client, server_address: server.address() }
     }
 
     fn responds(&self, port: u16, timeout: Duration) -> bool {
@@ -197,15 +255,24 @@ fn connection_rate(address: &str) -> f64 {
     f64::from(CONNECTIONS) / start.elapsed().as_secs_f64()
 }
 
-/// Prints the medians, and the median loss between neighboring samples.
+/// Prints the medians, and the median loss between neighboring samples with its confidence interval.
 fn print_cost(label: &str, unit: &str, [without, with]: &[Vec<f64>; 2]) {
-    let median = |mut values: Vec<f64>| {
-        values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
-    };
     let losses = without.iter().zip(with).map(|(without, with)| 100.0 * (1.0 - with / without));
+    let [without, with, losses] = [without.clone(), with.clone(), losses.collect()].map(sorted);
 
-    println!("{label} without a policy\t{unit}\t{:.1}", median(without.clone()));
-    println!("{label} with {RULE_COUNT} policy rules\t{unit}\t{:.1}", median(with.clone()));
-    println!("{label}, cost of {RULE_COUNT} policy rules\t%\t{:.1}", median(losses.collect()));
+    // The number of samples below the true median is binomial, with a standard deviation of √n / 2.
+    let middle = losses.len() / 2;
+    let margin = losses.len().isqrt();
+
+    let cost = format!("{label}, cost of {RULE_COUNT} policy rules");
+    println!("{label} without a policy\t{unit}\t{:.1}", without[middle]);
+    println!("{label} with {RULE_COUNT} policy rules\t{unit}\t{:.1}", with[middle]);
+    println!("{cost}\t%\t{:.1}", losses[middle]);
+    println!("{cost}, lower 95% limit\t%\t{:.1}", losses[middle - margin]);
+    println!("{cost}, upper 95% limit\t%\t{:.1}", losses[middle + margin]);
+}
+
+fn sorted(mut values: Vec<f64>) -> Vec<f64> {
+    values.sort_by(f64::total_cmp);
+    values
 }
