@@ -177,6 +177,22 @@ fn own_dns_server_is_queried_from_the_container(cluster: &Cluster, container: &C
     assert_eq!(lookup().unwrap(), BTreeSet::new());
 }
 
+/// A query would carry data to the outside. Needs the server in the container, which always responds.
+fn egress_policy_denies_external_lookups(cluster: &Cluster, container: &Container) {
+    let lookup =
+        || container.in_netns(|| swarm_dns::resolve(RESOLVER_ADDR, "example.com", QUERY_TIMEOUT));
+
+    cluster.shell("m1", "swarmctl service update -d --allow-egress service=web web").ok();
+    eventually("external names no longer resolve", || match lookup() {
+        Err(error) if error.to_string() == "Server Failure" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    eventually("services still resolve", || container.resolve("web"));
+
+    cluster.shell("m1", "swarmctl service update -d --allow-egress any web").ok();
+    eventually("external names resolve again", || lookup().map_err(|error| error.to_string()));
+}
+
 #[test]
 #[ignore = "needs root"]
 fn dns_server_restarts_and_exits_on_leave() {
@@ -196,6 +212,7 @@ fn dns_server_restarts_and_exits_on_leave() {
     assert_ne!(restarted_pid, original_pid);
     support::assert_confined(restarted_pid, 65527);
     own_dns_server_is_queried_from_the_container(&cluster, &web);
+    egress_policy_denies_external_lookups(&cluster, &web);
     // A starting daemon replaces a hung server.
     cluster.lab().kill("m1").unwrap();
     kill(Pid::from_raw(restarted_pid), Signal::SIGSTOP).unwrap();

@@ -5,6 +5,7 @@ mod operator_builds;
 use support::{Cluster, GitServer, Outcome, cases, eventually, find_on_path};
 
 use operator_builds::{
+    build_step_of_an_operator_cannot_connect_to_metadata,
     one_command_lets_a_pipeline_build_and_deploy, operator_builds_stay_within_the_policy,
 };
 
@@ -80,6 +81,7 @@ fn images_are_signed_with_cluster_keys() {
             stack_builds_are_signed_for_admins,
             removed_key_no_longer_verifies,
             one_command_lets_a_pipeline_build_and_deploy,
+            build_step_of_an_operator_cannot_connect_to_metadata,
             operator_builds_stay_within_the_policy,
         ]
     );

@@ -1,5 +1,7 @@
 //! Builds and pushes by the operator of a stack, which are never signed.
 
+use std::net::TcpListener;
+
 use super::*;
 
 const COMPOSE: &str = "\
@@ -14,6 +16,7 @@ FROM busybox
 RUN awk '{print $2; exit}' /proc/self/uid_map > /host-uid
 CMD [\"sleep\", \"1000\"]
 ";
+const METADATA_ADDRESS: &str = "169.254.169.254";
 
 /// Runs `swarmctl` as the operator of the stack `shop`.
 fn pipeline(f: &Fixture, args: &str) -> Outcome {
@@ -42,6 +45,21 @@ pub fn one_command_lets_a_pipeline_build_and_deploy(f: &Fixture) {
     pipeline(f, "push -q localhost:5000/shop/web:2").ok();
     assert_fails(f.ctl("image verify localhost:5000/shop/web:2"), "no valid signature");
     assert_eq!(f.ctl("image inspect shop/web:2").code, Some(1), "it would shadow Docker Hub");
+}
+
+pub fn build_step_of_an_operator_cannot_connect_to_metadata(f: &Fixture) {
+    f.cluster.run_on_host("m1", &format!("ip address add {METADATA_ADDRESS} dev lo")).ok();
+    let bind = || TcpListener::bind((METADATA_ADDRESS, 0)).unwrap();
+    let listener = f.cluster.lab().run_in_netns("m1", bind).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+
+    let dockerfile = format!("FROM busybox\nRUN nc -w 2 {METADATA_ADDRESS} {port} || exit 42\n");
+    f.git.write("metadata/Dockerfile", &dockerfile);
+    let outcome = pipeline(f, "build -q -t shop/web:swarm-operator metadata");
+    assert_fails(outcome, "non-zero code: 42");
+
+    f.ctl("build -q metadata").ok();
 }
 
 pub fn operator_builds_stay_within_the_policy(f: &Fixture) {
