@@ -1,8 +1,14 @@
 //! Partitions, clones, reverted disks and reboots of a worker, and the wrong clock of a manager.
 
-use support::{Cluster, eventually, get};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use support::{Cluster, DEFAULT_TIMEOUT, binary, eventually, get};
 
 const ON_WORKER: &str = "--constraint node.role==worker";
+/// Time after which a connection counts as dropped. A slow machine can only hide a defect.
+const DROP_TIMEOUT: Duration = Duration::from_millis(400);
 
 fn wait_for_output(cluster: &Cluster, node: &str, line: &str, expected: &str) -> String {
     eventually(&format!("{line} prints {expected:?}"), || {
@@ -89,7 +95,11 @@ fn rebooted_worker_serves_without_a_manager() {
     cluster.create_web("web", &format!("{ON_WORKER} --publish 8080:80"));
     cluster.create_idle("single", &format!("{ON_WORKER} --singleton"));
     cluster.shell("m1", "echo hello | swarmctl config create greeting -").ok();
-    cluster.create_idle("configured", &format!("{ON_WORKER} --config greeting"));
+    let machine = cluster.lab().machine_address();
+    let listeners = [0; 2].map(|port| TcpListener::bind((machine, port)).unwrap());
+    let [allowed, denied] = listeners.each_ref().map(|socket| socket.local_addr().unwrap());
+    let policy = format!("--allow-egress cidr={machine},port={}", allowed.port());
+    cluster.create_idle("configured", &format!("{ON_WORKER} --config greeting {policy}"));
     for service in ["web", "single", "configured"] {
         cluster.wait_running("m1", service, 1);
     }
@@ -103,9 +113,36 @@ fn rebooted_worker_serves_without_a_manager() {
     wait_for_output(&cluster, "w1", read, "hello");
     let running = cluster.ctl("w1", &["ps", "--format", "{{.Names}}"]).ok();
     assert!(!running.contains("single"), "{running}");
+    policy_is_in_force(&cluster, allowed, denied);
 
     cluster.lab_command("start", &["m1"]).ok();
     wait_for_output(&cluster, "m1", "swarmctl service ps --no-trunc single", "Failed");
     assert_eq!(container_id(&cluster, "web.1"), original);
     eventually("the other node reaches the task", || get(&cluster.address("m1"), 8080));
+
+    daemon_replaces_the_boot_rules(&cluster);
+}
+
+fn policy_is_in_force(cluster: &Cluster, allowed: SocketAddr, denied: SocketAddr) {
+    cluster.wait_container("configured", "w1").in_netns(|| {
+        TcpStream::connect_timeout(&allowed, DEFAULT_TIMEOUT).unwrap();
+        let error = TcpStream::connect_timeout(&denied, DROP_TIMEOUT).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+    });
+}
+
+/// The data plane's tests check the effect of these rules.
+fn daemon_replaces_the_boot_rules(cluster: &Cluster) {
+    cluster.lab_command("kill", &["w1"]).ok();
+    let protect = format!("{} --config /missing protect-host", binary("swarmd").display());
+    let boot = format!("nft flush ruleset && {protect} && nft list tables");
+    let tables = cluster.run_on_host("w1", &boot).ok();
+    assert!(tables.contains("swarmd-boot"), "{tables}");
+
+    cluster.lab_command("start", &["w1"]).ok();
+    eventually("only the daemon's rules remain", || {
+        let rules = cluster.run_on_host("w1", "nft list ruleset").stdout;
+        let is_replaced = rules.contains("policy-sockets") && !rules.contains("swarmd-boot");
+        if is_replaced { Ok(()) } else { Err(rules) }
+    });
 }

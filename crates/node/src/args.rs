@@ -209,6 +209,9 @@ pub enum Command {
     /// Stop all containers for a host shutdown. They start again with the next daemon, according to
     /// their restart policy
     Shutdown,
+    /// Block connections from the tasks of operators to this host until the daemon has started. Run
+    /// it at boot, before the network is configured
+    ProtectHost,
 }
 
 /// Options for `recover`.

@@ -72,8 +72,8 @@ pub async fn run(
         .context("failed to load plugins")?;
 
     let membership = Arc::new(Membership::resume(host.clone()).await?);
+    host.network.replace_boot_rules().await;
     let containers = new_containers(&host);
-
     let shutdown = Shutdown::new(host.engine.clone(), containers.clone(), plugins.clone());
     let routes = local_routes(&host, &membership, shutdown);
     let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone())

@@ -75,6 +75,12 @@ pub fn main() -> ExitCode {
         return exit_code(config::docker::import(path));
     }
 
+    // An invalid configuration keeps the daemon down, so this command must not depend on it.
+    if matches!(command_line.flags.command, Some(Command::ProtectHost)) {
+        let added = swarm_overlay_net::boot::add_rules();
+        return exit_code(added.context("failed to protect the host"));
+    }
+
     let _flush = FlushGuard;
     let (config, log) = match configure(&command_line) {
         Ok(Some(configured)) => configured,
@@ -94,7 +100,7 @@ pub fn main() -> ExitCode {
     match &args.command {
         Some(Command::Recover(options)) => return exit_code(recover::run(args, options)),
         Some(Command::Inspect(options)) => return exit_code(recover::inspect::run(args, options)),
-        Some(Command::Shutdown) | None => {}
+        Some(Command::Shutdown | Command::ProtectHost) | None => {}
     }
 
     let running = RunningConfig::new(command_line, &config, log);

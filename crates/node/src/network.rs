@@ -88,6 +88,19 @@ impl NodeNetwork {
             .context("failed to set data path address")?;
         Ok(net.clone())
     }
+
+    /// Deletes the rules of `swarmd protect-host`. A cluster member keeps them until its data plane
+    /// has opened, which replaces them.
+    pub async fn replace_boot_rules(&self) {
+        if !self.data_plane.state_dir.has_membership() {
+            return remove_boot_rules().await;
+        }
+
+        // A locked manager has not opened the data plane yet.
+        if let Err(error) = self.sandboxes.net().await {
+            tracing::warn!(%error, "failed to replace the boot rules");
+        }
+    }
 }
 
 /// The lazily opened data plane.
@@ -122,10 +135,25 @@ impl DataPlane {
             tunnel_command: self.tunnel_command.clone(),
             host_netns: None,
             manage_firewall: self.manage_firewall,
+            is_cluster_member: self.state_dir.has_membership(),
         };
 
-        let net = self.net.get_or_try_init(|| NodeNet::open(config)).await;
+        let net = self.net.get_or_try_init(|| open_data_plane(config)).await;
         net.cloned().context("failed to initialize node networking")
+    }
+}
+
+async fn open_data_plane(config: NetConfig) -> Result<NodeNet, NetError> {
+    let net = NodeNet::open(config).await?;
+    remove_boot_rules().await;
+    Ok(net)
+}
+
+/// Only logs a failure, because the remaining rules affect nothing but the tasks of operators.
+async fn remove_boot_rules() {
+    let removed = tokio::task::spawn_blocking(swarm_overlay_net::boot::remove_rules).await;
+    if let Err(error) = removed.map_err(NetError::from).and_then(|result| result) {
+        tracing::warn!(%error, "failed to remove the boot rules");
     }
 }
 

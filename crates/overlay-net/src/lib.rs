@@ -17,7 +17,7 @@
 //!   types.
 //! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and
 //!   containers.
-//! - `policy`: the rules that enforce network policies.
+//! - `policy`: the rules that enforce network policies; [`boot`]: the rules before the daemon starts.
 //! - `port_owner`: the owners of the node's ports.
 //! - [`floating`]: addresses that move between the nodes of a LAN.
 //! - `firewall`: accept rules in the host's firewall.
@@ -27,6 +27,7 @@
 //! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created
 //!   objects.
 
+pub mod boot;
 mod change;
 mod error;
 mod firewall;

@@ -21,6 +21,8 @@ mod uapi;
 
 /// Name of the table in every managed namespace, in family `ip` and, for IPv6-enabled networks,
 /// `ip6`.
-const TABLE: &str = "swarmd";
+pub(crate) const TABLE: &str = "swarmd";
+/// Name of the table that filters packets from the boot of the host until [`TABLE`] exists.
+pub(crate) const BOOT_TABLE: &str = "swarmd-boot";
 /// Name of the table that filters packets while [`TABLE`] is replaced.
 const TEMPORARY_TABLE: &str = "swarmd-temporary";

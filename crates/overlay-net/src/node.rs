@@ -109,6 +109,9 @@ pub struct NetConfig {
     pub host_netns: Option<PathBuf>,
     /// Whether to add accept rules for container traffic to the host's firewall.
     pub manage_firewall: bool,
+    /// Whether the node is already in a cluster. It then protects its own services from confined
+    /// tasks without waiting for [`NodeNet::set_policies`].
+    pub is_cluster_member: bool,
 }
 
 /// Handle to this node's data plane. Cheap to clone.

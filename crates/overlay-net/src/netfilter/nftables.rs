@@ -10,17 +10,19 @@ use std::io;
 use std::sync::Arc;
 
 use netlink_packet_core::NLM_F_ACK;
+use nix::sys::socket::SockProtocol;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::batch::Batch;
 use super::inventory::Inventory;
-use super::uapi::{NFTA_GEN_ID, nftables_message_type};
+use super::uapi::{NFTA_GEN_ID, NFTA_TABLE_NAME, nftables_message_type};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute, no_attributes};
 
 const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
+const GET_TABLE: u16 = nftables_message_type(libc::NFT_MSG_GETTABLE);
 /// Generation of a namespace in which no transaction has been committed.
 const INITIAL_GENERATION: u32 = 1;
 
@@ -194,6 +196,22 @@ fn compare_with_commit(
     // read.
     let committed = CommitState { generation: current, inventory: Some(last_inventory) };
     Ok((TableState::Unchanged, Some(committed)))
+}
+
+/// Returns whether the calling thread's namespace has an IPv4 table with this name.
+pub(crate) fn table_exists(name: &str) -> Result<bool> {
+    let mut request = Buffer::default();
+    let family = libc::NFPROTO_IPV4 as u8;
+    request.netfilter_message(GET_TABLE, NLM_F_ACK, SINGLE_REQUEST, family, |body| {
+        body.string(NFTA_TABLE_NAME, name);
+    });
+
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkNetFilter)
+        .context(|| "open netfilter socket".to_owned())?;
+    match socket.query(&request, SINGLE_REQUEST) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+        result => result.map(|_| true).context(|| format!("look up nftables table {name}")),
+    }
 }
 
 /// Returns the ruleset generation of the namespace.

@@ -39,8 +39,11 @@ pub(super) struct PolicyState {
 }
 
 impl PolicyState {
-    pub async fn restore(records: &RecordStore) -> Result<Self> {
+    pub async fn restore(records: &RecordStore, is_cluster_member: bool) -> Result<Self> {
         let (stored, nodes) = records.load_policies().await?;
+        // A reboot has deleted the record, and the managers may be unreachable for a long time.
+        let nodes = nodes.or_else(|| is_cluster_member.then(NodeServices::default));
+
         let policies = stored.into_iter().map(|(id, policy)| (id, Arc::new(policy))).collect();
         let proxy_ports = records.load_proxy_ports().await?;
         Ok(Self { policies, nodes, proxy_ports, ..Self::default() })

@@ -64,7 +64,7 @@ impl NodeNet {
             occupied_relays: BTreeSet::new(),
             peer_addresses: records.load_nodes().await?,
             peer_claims: records.load_peer_claims().await.into_iter().collect(),
-            policy: PolicyState::restore(&records).await?,
+            policy: PolicyState::restore(&records, config.is_cluster_member).await?,
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
             conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,

@@ -9,7 +9,7 @@
 //! its addresses and the owners of its ports. The sender's node masquerades their packets, so it
 //! marks them with [`CONFINED_TTL`]. Unlike DSCP or a range of source ports, a TTL survives NAT and
 //! the internet, and needs no list of senders. The sender also drops the packets to the addresses
-//! that the managers have verified, which covers a node that has not started its daemon yet.
+//! that the managers have verified, which covers a path that rewrites the TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

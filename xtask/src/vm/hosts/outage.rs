@@ -8,6 +8,12 @@ use super::probes::{self, Probe};
 use super::report::Report;
 use super::server::Server;
 
+/// Succeeds if the boot unit has finished before any interface could be configured.
+const PROTECTED_BEFORE_NETWORK: &str = r#"
+    protected=$(systemctl show --value --property ExecMainExitTimestampMonotonic swarmd-boot)
+    network=$(systemctl show --value --property ActiveEnterTimestampMonotonic network-pre.target)
+    [ "$protected" -gt 0 ] && [ "$protected" -le "$network" ]"#;
+
 /// Reboots the machine. Its containers must stop gracefully and return.
 pub fn reboot(cluster: &Cluster, server: &Server, report: &Report) -> Result<()> {
     let outage = Outage::begin(cluster, server, report, format!("reboot of {}", server.name))?;
@@ -98,6 +104,9 @@ impl<'a> Outage<'a> {
         server.power_on()?;
         report.require(&self.name("the machine boots"), || server.wait_for_boot())?;
 
+        report.check(&self.name("the host was protected before its network started"), || {
+            server.run(PROTECTED_BEFORE_NETWORK).map(drop)
+        });
         report.check(&self.name("both nodes are ready"), || cluster.wait_until_ready());
         probes::check_traffic(cluster, report, &self.title);
         report.check(&self.name("no acknowledged row is lost"), || self.writer.verify(cluster));

@@ -27,6 +27,7 @@ const FILES: &[(&str, u32, &str)] = &[
     ("share/swarm/ufw-profile", 0o644, deployed!("firewall/ufw-profile")),
     ("share/swarm/firewalld-service.xml", 0o644, deployed!("firewall/firewalld-service.xml")),
     ("lib/systemd/system/swarmd.service", 0o644, deployed!("systemd/swarmd.service")),
+    ("lib/systemd/system/swarmd-boot.service", 0o644, deployed!("systemd/swarmd-boot.service")),
     (
         "lib/systemd/system/swarmd-shutdown.service",
         0o644,

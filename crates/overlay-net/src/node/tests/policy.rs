@@ -14,8 +14,8 @@ use super::harness::*;
 use crate::kernel::netns::NetNs;
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable, Protocol};
 use crate::{
-    Member, NetError, NodeNet, NodeServices, PolicyTable, PortClients, PortRange, SandboxConfig,
-    ServiceTasks,
+    Member, NetConfig, NetError, NodeNet, NodeServices, PolicyTable, PortClients, PortRange,
+    SandboxConfig, ServiceTasks, boot,
 };
 
 /// Time after which a connection counts as dropped. A slow machine can only hide a defect.
@@ -309,6 +309,47 @@ async fn node_protects_addresses_and_ports_that_the_sender_does_not_know() {
     receiver.ns.run(route).await.unwrap().unwrap();
     assert_allowed(&admin, (addresses[0], 8080)).await;
     assert_dropped(&build, (addresses[0], 8080)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn node_is_protected_from_its_boot_until_it_has_policies() {
+    let cluster = TestCluster::new(2).await;
+    let (sender, booted) = (&cluster.hosts[0], &cluster.hosts[1]);
+    add_ipv6_underlay(&cluster).await;
+    run_command(&booted.ns, "ip addr add 2001:db8::2/64 dev eth0 nodad").await;
+    serve_tcp(&booted.ns, 22, "ssh").await;
+
+    let table = NetworkTable { ipv6: Some(ipv6_subnet()), ..cluster.table(1, 0, &[]) };
+    sender.net.apply(table).await.unwrap();
+    let build = SandboxConfig { member: None, confined: true, ..config(1, 11, member("")) };
+    let build = create(&sender.net, "build", build).await;
+    let admin = cluster.create_container(0, 1, 12, vec![]).await;
+
+    // The sender knows neither address, so only the other node can drop the packets.
+    let targets = ["192.0.2.2", "2001:db8::2"].map(|address| (ip(address), 22));
+    for to in targets {
+        assert_allowed(&build, to).await;
+    }
+
+    booted.ns.run(boot::add_rules).await.unwrap().unwrap();
+    for to in targets {
+        assert_allowed(&admin, to).await;
+        assert_dropped(&build, to).await;
+    }
+
+    // The daemon takes over, although it has no record and has not heard from the managers.
+    let config = NetConfig { is_cluster_member: true, ..booted.config.clone() };
+    let daemon = NodeNet::open(config).await.unwrap();
+    booted.ns.run(boot::remove_rules).await.unwrap().unwrap();
+    tokio::join!(assert_dropped(&build, targets[0]), assert_dropped(&build, targets[1]));
+
+    // The init system also runs the command before a restart of the daemon.
+    daemon.set_proxy_ports([22].into()).await.unwrap();
+    booted.ns.run(boot::add_rules).await.unwrap().unwrap();
+    for to in targets {
+        assert_allowed(&build, to).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
