@@ -86,7 +86,9 @@ macro_rules! call {
     ($client:expr, list_nodes, $request:expr) => { $crate::call!(@pages $client, list_nodes, $request) };
     ($client:expr, list_secrets, $request:expr) => { $crate::call!(@pages $client, list_secrets, $request) };
     ($client:expr, list_services, $request:expr) => { $crate::call!(@pages $client, list_services, $request) };
+    ($client:expr, list_stacks, $request:expr) => { $crate::call!(@pages $client, list_stacks, $request) };
     ($client:expr, list_tasks, $request:expr) => { $crate::call!(@pages $client, list_tasks, $request) };
+    ($client:expr, list_volumes, $request:expr) => { $crate::call!(@pages $client, list_volumes, $request) };
     ($client:expr, $method:ident, $request:expr) => {{
         let request = $request;
         $client

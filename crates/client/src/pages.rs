@@ -1,14 +1,15 @@
 //! Joins the pages of a list, which the managers send in responses of about 1 MiB. The result shows
 //! one version of the cluster state.
 //!
-//! [`call!`](crate::call!) does this for the lists of tasks, services, nodes, networks, secrets and
-//! configs. Each page is a separate call, with its own timeout and retries.
+//! [`call!`](crate::call!) does this for the lists of tasks, services, nodes, networks, secrets,
+//! configs, volumes and stacks. Each page is a separate call, with its own timeout and retries.
 
 use swarm_api::PageInfo;
 use swarm_rpc::{
     ListConfigsRequest, ListConfigsResponse, ListNetworksRequest, ListNetworksResponse,
     ListNodesRequest, ListNodesResponse, ListSecretsRequest, ListSecretsResponse,
-    ListServicesRequest, ListServicesResponse, ListTasksRequest, ListTasksResponse,
+    ListServicesRequest, ListServicesResponse, ListStacksRequest, ListStacksResponse,
+    ListTasksRequest, ListTasksResponse, ListVolumesRequest, ListVolumesResponse,
 };
 use tonic::Status;
 
@@ -56,7 +57,9 @@ list_requests! {
     ListNodesRequest -> ListNodesResponse { nodes }
     ListSecretsRequest -> ListSecretsResponse { secrets }
     ListServicesRequest -> ListServicesResponse { services, counts, statuses }
+    ListStacksRequest -> ListStacksResponse { stacks }
     ListTasksRequest -> ListTasksResponse { tasks }
+    ListVolumesRequest -> ListVolumesResponse { volumes }
 }
 
 /// The pages of one list that have been received so far. Performs no I/O.

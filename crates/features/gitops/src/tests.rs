@@ -203,7 +203,7 @@ async fn viewer_does_not_see_follow_variables() {
     let env = [("PASSWORD".to_owned(), "hunter2".to_owned())].into();
     follow(&context, FollowSpec { env, ..repository() }).await.unwrap();
     context.client = Some(ApiClient::default());
-    let listed = handlers::list(&context, ListStacksRequest {}).await.unwrap();
+    let listed = handlers::list(&context, ListStacksRequest::default()).await.unwrap();
     let object = stored::<Stack>(&context, "shop").into_object();
     let watched = swarm_control::redact::object(&object, context.client.as_ref());
     for text in

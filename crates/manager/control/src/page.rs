@@ -42,7 +42,8 @@ enum Position<'a> {
     First,
     /// The first page, in place of a later one whose view is no longer pinned.
     Restarted,
-    /// The page that follows the object with this ID.
+    /// The page that follows the object with this ID. In a list of summaries, it is the number of
+    /// entries on the earlier pages instead.
     After(&'a str),
 }
 
@@ -99,6 +100,28 @@ impl<'a> Page<'a> {
         &self,
         objects: impl Iterator<Item = T>,
     ) -> (Vec<T>, Option<PageInfo>) {
+        self.take(objects, |last, _| last.id().as_str().to_owned())
+    }
+
+    /// Like [`Self::fill`], for a list of summaries, which have no IDs. `entries` is the whole list,
+    /// in an order that depends only on the view. Only those on this page are summarized.
+    pub fn fill_summaries<E, T: Message>(
+        &self,
+        entries: impl IntoIterator<Item = E>,
+        summarize: impl FnMut(E) -> T,
+    ) -> Result<(Vec<T>, Option<PageInfo>), ApiError> {
+        let offset: usize = self.last_id().unwrap_or("0").parse().map_err(|_| invalid_cursor())?;
+        let summaries = entries.into_iter().skip(offset).map(summarize);
+        Ok(self.take(summaries, |_, count| (offset + count).to_string()))
+    }
+
+    /// Takes one page. `position_after` returns the second part of the next cursor, given the last
+    /// object and the length of the page.
+    fn take<T: Message>(
+        &self,
+        objects: impl Iterator<Item = T>,
+        position_after: impl FnOnce(&T, usize) -> String,
+    ) -> (Vec<T>, Option<PageInfo>) {
         if self.position == Position::Unpaginated {
             return (objects.collect(), None);
         }
@@ -118,7 +141,7 @@ impl<'a> Page<'a> {
         if let Some(last) = page.last()
             && objects.peek().is_some()
         {
-            next_cursor = format!("{}/{}", self.view.version(), last.id().as_str());
+            next_cursor = format!("{}/{}", self.view.version(), position_after(last, page.len()));
             // Later pages do not renew the pin, so that no caller can retain an old view forever.
             if self.last_id().is_none() {
                 self.context.pinned_views.pin(caller_id(self.context), &self.view);
@@ -133,9 +156,11 @@ impl<'a> Page<'a> {
 /// Returns the version of the view and the ID of the last object that was listed.
 fn parse_cursor(cursor: &str) -> Result<(u64, &str), ApiError> {
     let parsed = cursor.split_once('/').and_then(|(version, id)| Some((version.parse().ok()?, id)));
-    parsed.ok_or_else(|| {
-        ApiError::Invalid("invalid cursor: expected the next_cursor of the previous page".into())
-    })
+    parsed.ok_or_else(invalid_cursor)
+}
+
+fn invalid_cursor() -> ApiError {
+    ApiError::Invalid("invalid cursor: expected the next_cursor of the previous page".into())
 }
 
 /// Returns the ID of the calling API client, or an empty string for all other callers.
@@ -260,6 +285,29 @@ mod tests {
             tasks.sort_by(|a, b| a.id.cmp(&b.id));
             assert!(tasks.into_iter().map(|task| task.id).eq((0..TASKS).map(|n| new_task(n).id)));
         }
+    }
+
+    #[tokio::test]
+    async fn pages_of_volumes_keep_copies_with_the_same_name_and_hostname() {
+        let context = test_context().await;
+        let volumes: Vec<_> = (0..PAGE_OBJECTS - 1)
+            .map(|number| LocalVolume { name: format!("v{number:05}"), ..LocalVolume::default() })
+            .collect();
+        let node = |id: &str| Node { id: id.into(), volumes: volumes.clone(), ..Node::default() };
+        write(&context, |tx| ["a", "b", "c"].into_iter().try_for_each(|id| tx.create(node(id))))
+            .await;
+
+        let mut listed = Vec::new();
+        let mut cursor = String::new();
+        for _ in 0..3 {
+            let request = ListVolumesRequest { name: String::new(), cursor: Some(cursor) };
+            let response = crate::volume::list::list(&context, request).await.unwrap();
+            listed.extend(response.volumes.into_iter().map(|volume| (volume.name, volume.node_id)));
+            cursor = response.page.unwrap().next_cursor;
+        }
+
+        assert_eq!((listed.len(), cursor.as_str()), (3 * volumes.len(), ""));
+        assert!(listed.is_sorted_by(|a, b| a < b));
     }
 
     #[tokio::test]

@@ -37,7 +37,7 @@ pub async fn panel(
     cache: &ClusterCache,
     permissions: &Permissions,
 ) -> Result<Markup, CallError> {
-    let stacks = call!(client, list_stacks, ListStacksRequest {})?.stacks;
+    let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
     let _subscriber = cache.subscribe_when_ready().await;
     Ok(if stacks.is_empty() { empty(permissions) } else { table(&cache.read(), &stacks) })
 }

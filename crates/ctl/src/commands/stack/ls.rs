@@ -30,7 +30,7 @@ pub struct LsFlags {
 impl LsFlags {
     /// Lists stacks.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let mut stacks = call!(client, list_stacks, ListStacksRequest {})?.stacks;
+        let mut stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
 
         let is_any_followed = stacks.iter().any(|stack| stack.follow.is_some());

@@ -41,7 +41,11 @@ impl ClusterVolumes {
         }
 
         let daemon = swarm_client::Client::clone(client).with_retry_timeout(LEADER_TIMEOUT);
-        match call!(daemon, list_volumes, ListVolumesRequest { name: name.to_owned() }) {
+        match call!(
+            daemon,
+            list_volumes,
+            ListVolumesRequest { name: name.to_owned(), cursor: None }
+        ) {
             Ok(response) => return Ok(Some(Self { current_node, summaries: response.volumes })),
             Err(CallError::NotManager(_)) if on_worker == OnWorker::Silent => {}
             Err(error) => output::diagnostic(format_args!(
@@ -77,7 +81,8 @@ pub fn to_docker_volume(summary: &VolumeSummary) -> Volume {
 
 /// Returns the summary of the managed volume with this name, if there is one.
 pub async fn find_managed(client: &Client, name: &str) -> Result<Option<VolumeSummary>> {
-    let response = call!(client, list_volumes, ListVolumesRequest { name: name.to_owned() })?;
+    let response =
+        call!(client, list_volumes, ListVolumesRequest { name: name.to_owned(), cursor: None })?;
     Ok(response.volumes.into_iter().find(|summary| summary.volume.is_some()))
 }
 

@@ -84,7 +84,8 @@ impl RestoreFlags {
 /// Describes the data that a restore of the volume `name` would replace, if it is available.
 async fn describe_replacement(client: &Client, name: &str) -> Result<Option<String>> {
     let summaries =
-        call!(client, list_volumes, ListVolumesRequest { name: name.to_owned() })?.volumes;
+        call!(client, list_volumes, ListVolumesRequest { name: name.to_owned(), cursor: None })?
+            .volumes;
     let managed = summaries.iter().find(|summary| summary.volume.is_some());
     let Some(summary) = managed.or(summaries.first()) else { return Ok(None) };
     if !summary.unavailable_reason.is_empty() || summary.node_id.is_empty() {

@@ -11,31 +11,41 @@ use super::{diff, drift, manifest, outcome, revision};
 use crate::context::ControlContext;
 use crate::operator::ownership::{has_members, stack_name};
 use crate::operator::restricted_client;
+use crate::page::Page;
 use crate::redact;
 
 /// Lists the stacks that have services or revisions.
 pub async fn list(
     context: &ControlContext,
-    _: ListStacksRequest,
+    request: ListStacksRequest,
 ) -> Result<ListStacksResponse, ApiError> {
-    let view = context.view().await?;
-    let mut stacks = BTreeMap::<&str, StackSummary>::new();
+    let page = Page::start(context, request.cursor.as_deref()).await?;
+    let view = page.view();
+
+    let mut service_counts: BTreeMap<&str, u64> = BTreeMap::new();
+    service_counts.extend(view.all::<Stack>().map(|stack| (stack.name(), 0)));
     for name in view.all::<Service>().map(stack_name).filter(|name| !name.is_empty()) {
-        stacks.entry(name).or_default().services += 1;
+        *service_counts.entry(name).or_default() += 1;
     }
 
-    for stack in view.all::<Stack>() {
-        let summary = stacks.entry(stack.name()).or_default();
-        let stack = &*outcome::current(&view, stack, context.clock.now());
-        summary.latest = stack.revisions.last().cloned();
-        summary.revision = stack.latest_revision();
-        summary.follow = redact::follow(stack, context.client.as_ref());
-        summary.drifted = drift::has_drifted(&view, stack);
-    }
+    let (stacks, info) = page.fill_summaries(service_counts, |(name, services)| StackSummary {
+        services,
+        ..summarize(context, view, name)
+    })?;
+    Ok(ListStacksResponse { stacks, page: info })
+}
 
-    let stacks =
-        stacks.into_iter().map(|(name, stack)| StackSummary { name: name.into(), ..stack });
-    Ok(ListStacksResponse { stacks: stacks.collect() })
+/// Returns the summary of a stack without its number of services.
+fn summarize(context: &ControlContext, view: &View, name: &str) -> StackSummary {
+    let mut summary = StackSummary { name: name.into(), ..StackSummary::default() };
+    let Some(stored) = view.by_name::<Stack>(name) else { return summary };
+
+    let stack = &*outcome::current(view, stored, context.clock.now());
+    summary.latest = stack.revisions.last().cloned();
+    summary.revision = stack.latest_revision();
+    summary.follow = redact::follow(stack, context.client.as_ref());
+    summary.drifted = drift::has_drifted(view, stack);
+    summary
 }
 
 /// Returns the revisions of a stack, and the objects of one revision or of the current state.

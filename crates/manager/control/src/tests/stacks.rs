@@ -147,7 +147,7 @@ async fn first_deploy_adopts_labeled_objects() {
     let context = test_context().await;
     let old = ServiceSpec { annotations: labeled("shop_web", "shop"), ..spec("shop_web") };
     let old = create_service(&context, old).await.unwrap();
-    let listed = handlers::list(&context, ListStacksRequest {}).await.unwrap().stacks;
+    let listed = handlers::list(&context, ListStacksRequest::default()).await.unwrap().stacks;
     assert_eq!(listed, [StackSummary { name: "shop".into(), services: 1, ..Default::default() }]);
     assert!(roll_back(&context, 0).await.unwrap_err().contains("has no revisions"));
     let result = deploy(&context, shop("a", "b")).await.unwrap();

@@ -24,7 +24,7 @@ use crate::view::volumes::status;
 
 /// Renders each volume with this name. Unmanaged volumes of different nodes can have the same name.
 pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
-    let request = ListVolumesRequest { name: name.clone() };
+    let request = ListVolumesRequest { name: name.clone(), cursor: None };
     let summaries = call!(context.client, list_volumes, request)?.volumes;
     let targets = backup::targets(&context).await?;
 
