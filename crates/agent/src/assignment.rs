@@ -1,8 +1,8 @@
 //! The node's assignment set. A `COMPLETE` message replaces the set and an `INCREMENTAL` message
 //! modifies it. This module does no I/O; secrets are held only in memory.
 //!
-//! Endpoints, peers and the nodes of networks grow with the cluster. A `COMPLETE` message can
-//! therefore retain the ones that the node already has, and an update can be a [`patch`].
+//! Endpoints, HTTP services, peers and the nodes of networks grow with the cluster. A `COMPLETE`
+//! message can therefore retain the ones that the node already has, and an update can be a [`patch`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,6 +115,7 @@ impl Assignments {
         let mut digests = Vec::new();
         digests.extend(self.network_nodes.values().map(|nodes| nodes.digest));
         digests.extend(self.endpoints.values().map(|endpoint| endpoint.digest));
+        digests.extend(self.http.services.values().map(|service| service.digest));
         digests.extend(self.peers.values().map(|peer| peer.digest));
         digests
     }
@@ -127,8 +128,10 @@ impl Assignments {
             return Err(SyncError::UnknownDigest { digest });
         }
 
-        let Self { session_id, network_nodes, endpoints, peers, .. } = std::mem::take(self);
-        *self = Self { session_id, network_nodes, endpoints, peers, ..Self::default() };
+        let Self { session_id, network_nodes, endpoints, peers, http, .. } = std::mem::take(self);
+        let http = ConfigItems { services: http.services, ..ConfigItems::default() };
+        *self = Self { session_id, network_nodes, endpoints, peers, http, ..Self::default() };
+        self.http.services.retain(|_, service| retained.contains(&service.digest));
         self.network_nodes.retain(|_, nodes| retained.contains(&nodes.digest));
         self.endpoints.retain(|_, endpoint| retained.contains(&endpoint.digest));
         self.peers.retain(|_, peer| retained.contains(&peer.digest));
@@ -140,6 +143,10 @@ impl Assignments {
         let item = match partial {
             Item::Endpoint(endpoint) => {
                 apply_patch(self.endpoints.get(&endpoint.id), endpoint, patch).map(Item::Endpoint)
+            }
+            Item::HttpService(service) => {
+                apply_patch(self.http.services.get(&service.service_id), service, patch)
+                    .map(Item::HttpService)
             }
             Item::NetworkNodes(nodes) => {
                 apply_patch(self.network_nodes.get(nodes.id()), nodes, patch)

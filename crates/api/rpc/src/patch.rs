@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use swarm_api::{
-    AssignmentPatch, Backend, EndpointAssignment, NetworkNodesAssignment, NodeAddress,
+    AssignmentPatch, Backend, EndpointAssignment, HttpBackend, HttpServiceAssignment,
+    NetworkNodesAssignment, NodeAddress,
 };
 
 /// An assignment with a list of entries that have IDs.
@@ -38,6 +39,26 @@ impl Patchable for EndpointAssignment {
     }
 
     fn entry_id(backend: &Backend) -> &str {
+        &backend.task_id
+    }
+}
+
+impl Patchable for HttpServiceAssignment {
+    type Entry = HttpBackend;
+
+    fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    fn entries(&self) -> &[HttpBackend] {
+        &self.backends
+    }
+
+    fn with_entries(self, backends: Vec<HttpBackend>) -> Self {
+        Self { backends, ..self }
+    }
+
+    fn entry_id(backend: &HttpBackend) -> &str {
         &backend.task_id
     }
 }

@@ -98,9 +98,9 @@ impl Scope {
         self.certificates.extend(other.certificates);
     }
 
-    /// Returns whether the scope includes any endpoint or the nodes of any network.
+    /// Returns whether the scope includes any endpoint, HTTP service or list of nodes.
     pub(super) fn covers_shared_items(&self) -> bool {
-        self.all || self.peers || !self.services.is_empty()
+        self.all || self.peers || self.http || !self.services.is_empty()
     }
 
     pub(super) fn covers(&self, key: &AssignmentKey) -> bool {

@@ -1,23 +1,25 @@
 //! Assignments of the HTTP proxy. They are computed once for all nodes that run it, and updated
-//! from the difference between two views. Only the domains that a node must not serve are then
-//! removed from its copy.
+//! from the difference between two views. Nodes that must not serve some domains receive a version
+//! without them, which they share with all nodes that have the same restriction.
 
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use swarm_api::assignment::Item;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::proxy_node::ExcludedDomains;
 use swarm_api::{
-    Assignment, BackendProtocol, HttpMiddleware, HttpServiceAssignment, Network, Node, Secret,
-    Service, Task,
+    BackendProtocol, HttpMiddleware, HttpServiceAssignment, Network, Node, Secret, Service, Task,
 };
 use swarm_raft_store::View;
 
 use self::service::Resolver;
 pub use self::service::backends;
 use super::assignments::{AssignmentKey, Scope, to_assignment};
+use super::cache::Desired;
+use super::shared_item::SharedItem;
 use crate::http_settings::{cluster_settings, excluded_domains, is_proxy_node};
 
 /// Reason why a route is disabled on a node that a domain constraint excludes.
@@ -37,10 +39,17 @@ pub(super) struct HttpChanges {
 pub(super) struct HttpCache {
     view: View,
     /// Assignments of the routed services and of their forward authentication targets.
-    services: BTreeMap<IdBuf<Service>, HttpServiceAssignment>,
+    services: BTreeMap<IdBuf<Service>, ProxiedService>,
     /// IDs of the services whose routes refer to a secret or another service.
     referrers: BTreeSet<IdBuf<Service>>,
     changes: HttpChanges,
+}
+
+#[derive(Debug)]
+struct ProxiedService {
+    assignment: HttpServiceAssignment,
+    /// The versions that nodes have needed, by the positions of the routes that are disabled.
+    versions: BTreeMap<Vec<usize>, Arc<SharedItem>>,
 }
 
 impl HttpCache {
@@ -70,10 +79,10 @@ impl HttpCache {
 
     /// Adds the node's assignments within `scope`.
     pub(super) fn add_assignments(
-        &self,
+        &mut self,
         node_id: &Id<Node>,
         scope: &Scope,
-        assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+        desired: &mut Desired,
     ) {
         if self.services.is_empty() {
             return;
@@ -82,18 +91,28 @@ impl HttpCache {
         let Some(node) = node.filter(|node| is_proxy_node(&self.view, node)) else { return };
 
         let excluded = excluded_domains(&self.view, node);
-        super::certificates::add_assignments(&self.view, node_id, &excluded, scope, assignments);
+        super::certificates::add_assignments(
+            &self.view,
+            node_id,
+            &excluded,
+            scope,
+            &mut desired.own,
+        );
 
         // A scope that includes the settings includes the whole configuration of the proxy.
         if scope.covers(&AssignmentKey::HttpSettings) {
             let settings = cluster_settings(&self.view).cloned().unwrap_or_default();
             let settings = to_assignment(Item::HttpSettings(settings));
-            assignments.insert(AssignmentKey::HttpSettings, settings);
-            assignments
-                .extend(self.services.values().map(|service| keyed_assignment(service, &excluded)));
+            desired.own.insert(AssignmentKey::HttpSettings, settings);
+            for service in self.services.values_mut() {
+                service.add_to(desired, &excluded);
+            }
         } else {
-            let changed = scope.services.iter().filter_map(|id| self.services.get(id));
-            assignments.extend(changed.map(|service| keyed_assignment(service, &excluded)));
+            for id in &scope.services {
+                if let Some(service) = self.services.get_mut(id) {
+                    service.add_to(desired, &excluded);
+                }
+            }
         }
     }
 
@@ -139,7 +158,7 @@ impl HttpCache {
 
     /// Stores or removes the assignment of a service.
     fn update(&mut self, id: IdBuf<Service>, new: Option<HttpServiceAssignment>) {
-        if self.services.get(&id) == new.as_ref() {
+        if self.services.get(&id).map(|service| &service.assignment) == new.as_ref() {
             return;
         }
 
@@ -151,27 +170,45 @@ impl HttpCache {
 
         self.changes.services.insert(id.clone());
         match new {
-            Some(new) => self.services.insert(id, new),
+            Some(assignment) => {
+                self.services.insert(id, ProxiedService { assignment, versions: BTreeMap::new() })
+            }
             None => self.services.remove(&id),
         };
     }
 }
 
-/// Returns the assignment of `service` for a node that must not serve the `excluded` domains.
-fn keyed_assignment(
-    service: &HttpServiceAssignment,
-    excluded: &ExcludedDomains<'_>,
-) -> (AssignmentKey, Assignment) {
-    // The middleware can contain password hashes and header values. The route itself remains, so
-    // that its requests do not match a less specific one. A passthrough route has no secrets.
-    let mut service = service.clone();
-    for route in &mut service.routes {
-        if excluded.contains(&route.host) && route.protocol() != BackendProtocol::TlsPassthrough {
-            let disabled_reason = EXCLUDED.to_owned();
-            route.middleware = Some(HttpMiddleware { disabled_reason, ..Default::default() });
+impl ProxiedService {
+    /// Adds the version for a node that must not serve the `excluded` domains.
+    fn add_to(&mut self, desired: &mut Desired, excluded: &ExcludedDomains<'_>) {
+        let mut disabled = Vec::new();
+        for (position, route) in self.assignment.routes.iter().enumerate() {
+            // A passthrough route has no secrets.
+            if excluded.contains(&route.host) && route.protocol() != BackendProtocol::TlsPassthrough
+            {
+                disabled.push(position);
+            }
         }
-    }
 
-    let key = AssignmentKey::HttpService(service.service_id().to_owned());
-    (key, to_assignment(Item::HttpService(service)))
+        let version = self.versions.entry(disabled).or_insert_with_key(|disabled| {
+            SharedItem::http_service(with_disabled_routes(&self.assignment, disabled))
+        });
+        let key = AssignmentKey::HttpService(self.assignment.service_id().to_owned());
+        desired.shared.insert(key, Arc::clone(version));
+    }
+}
+
+/// Returns `service` without the middleware of the routes at `positions`, which can contain password
+/// hashes and header values. The routes remain, so that their requests match no less specific one.
+fn with_disabled_routes(
+    service: &HttpServiceAssignment,
+    positions: &[usize],
+) -> HttpServiceAssignment {
+    let mut service = service.clone();
+    for &position in positions {
+        let disabled_reason = EXCLUDED.to_owned();
+        let middleware = HttpMiddleware { disabled_reason, ..Default::default() };
+        service.routes[position].middleware = Some(middleware);
+    }
+    service
 }

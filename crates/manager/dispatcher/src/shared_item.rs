@@ -1,5 +1,6 @@
-//! Assignments that are the same for many nodes: endpoints, peers and the nodes of a network. Each
-//! version is hashed and encoded once, so sending it costs a node's stream little more than a copy.
+//! Assignments that are the same for many nodes: endpoints, HTTP services, peers and the nodes of a
+//! network. Each version is hashed and encoded once, so sending it costs a node's stream little more
+//! than a copy.
 //!
 //! The digest of a version depends only on its contents. A node can therefore tell a new leader
 //! which versions it has, and is sent only the others.
@@ -14,7 +15,8 @@ use rustc_hash::FxHashMap;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
 use swarm_api::{
-    Assignment, AssignmentChange, AssignmentPatch, EndpointAssignment, NetworkNodesAssignment,
+    Assignment, AssignmentChange, AssignmentPatch, EndpointAssignment, HttpServiceAssignment,
+    NetworkNodesAssignment,
 };
 use swarm_rpc::{AssignmentsMessage, patch};
 
@@ -23,7 +25,7 @@ const MAX_CACHED_PATCHES: usize = 16;
 /// Maximum number of digests that are read from a request. The other items are sent again.
 const MAX_KNOWN_DIGESTS: usize = 200_000;
 
-/// One version of an endpoint or of a network's nodes.
+/// One version of an endpoint, an HTTP service or a network's nodes.
 #[derive(Debug)]
 pub(crate) struct SharedItem {
     item: Item,
@@ -38,6 +40,12 @@ impl SharedItem {
     pub(crate) fn endpoint(endpoint: EndpointAssignment) -> Arc<Self> {
         let digest = digest(&endpoint);
         Self::new(Item::Endpoint(EndpointAssignment { digest, ..endpoint }), digest)
+    }
+
+    /// Creates the version of an HTTP service that has no digest yet.
+    pub(crate) fn http_service(service: HttpServiceAssignment) -> Arc<Self> {
+        let digest = digest(&service);
+        Self::new(Item::HttpService(HttpServiceAssignment { digest, ..service }), digest)
     }
 
     /// Creates the version of a network's nodes that has no digest yet.
@@ -79,6 +87,10 @@ impl SharedItem {
             (Item::Endpoint(old), Item::Endpoint(new)) => {
                 let (partial, patch) = patch::diff(old, new)?;
                 (Item::Endpoint(partial), patch)
+            }
+            (Item::HttpService(old), Item::HttpService(new)) => {
+                let (partial, patch) = patch::diff(old, new)?;
+                (Item::HttpService(partial), patch)
             }
             (Item::NetworkNodes(old), Item::NetworkNodes(new)) => {
                 let (partial, patch) = patch::diff(old, new)?;

@@ -163,7 +163,7 @@ async fn complete_message(
     let view = shared.store.view();
 
     let mut all = cache.desired(&view, &session.node_id, &Scope::all());
-    latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all.own);
+    latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all);
 
     let first = assignment_set.complete_message(all, &cache.peers, &known);
     session.record_sent(assignment_set.version(), last_change);
@@ -191,7 +191,7 @@ async fn incremental_messages(
         scope = Scope::all();
         desired = cache.desired(&view, &session.node_id, &scope);
     }
-    latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired.own);
+    latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired);
 
     let messages = assignment_set.incremental_messages(&scope, desired, &mut cache.peers);
     session.record_sent(assignment_set.version(), last_change);
@@ -208,10 +208,10 @@ pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
 /// Returns all assignments of the node.
 pub fn node_assignments(view: &View, node_id: &Id<Node>) -> BTreeMap<AssignmentKey, Assignment> {
     let scope = Scope::all();
-    let mut all = AssignmentCache::default().desired(view, node_id, &scope).into_assignments();
+    let mut all = AssignmentCache::default().desired(view, node_id, &scope);
 
     let mut http = HttpCache::default();
     http.advance(view);
     http.add_assignments(node_id, &scope, &mut all);
-    all
+    all.into_assignments()
 }

@@ -43,6 +43,7 @@ impl<'a> Resolver<'a> {
             backends: backends(self.view, service),
             split: traffic_split(service),
             wakeable: service.is_wakeable(),
+            digest: 0,
         }
     }
 

@@ -27,13 +27,19 @@ impl Subscriber {
         Self { agent, stream, table }
     }
 
-    /// Applies the messages until none arrives, and returns the size of their shared changes.
+    /// Applies the messages until none arrives, and returns the size of their shared items.
     async fn receive(&mut self, world: &World) -> usize {
         let mut bytes = 0;
         let idle = Duration::from_millis(100);
         while let Ok(Some(message)) = tokio::time::timeout(idle, self.stream.next()).await {
             let message = message.unwrap();
             bytes += message.shared_changes.len();
+            for change in &message.changes {
+                if let Some(Item::HttpService(service)) = &change.assignment.as_ref().unwrap().item
+                {
+                    bytes += service.encoded_len();
+                }
+            }
             self.table.apply(message);
         }
         self.table.assert_current(&world.store.view(), &self.agent.node_id);
@@ -49,9 +55,16 @@ fn world_with_replicas(replicas: u64) -> World {
     world
 }
 
-/// Returns the bytes of endpoints that a node receives while one of `replicas` tasks is replaced.
+/// Returns the bytes of backends that a node receives while one of `replicas` tasks is replaced.
 async fn bytes_per_replacement(replicas: u64) -> usize {
-    let mut world = world_with_replicas(replicas);
+    let mut world = World::new(&NODES);
+    world.create_network("app", |_| {});
+    world.create_service("web", replicas, |spec| {
+        on_network(spec, "app");
+        spec.routes = vec![swarm_api::HttpRoute::default()];
+    });
+    world.converge();
+
     let leader = start_dispatcher(&world.store);
     let mut node = Subscriber::connect(&leader, "a", AssignmentTable::default()).await;
     node.receive(&world).await;

@@ -1,25 +1,35 @@
 //! The assignments of the HTTP proxy reach only the nodes that run it, and follow the objects that
 //! they refer to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::assignment::Item;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Certificate, Cluster, DomainConstraint, HttpBasicAuth, HttpMiddleware, HttpRoute,
+    Assignment, Certificate, Cluster, DomainConstraint, HttpBasicAuth, HttpMiddleware, HttpRoute,
     HttpServiceAssignment, IssuedCertificate, Secret, SecretSpec,
 };
 use swarm_orchestrator::testing::{annotations, task_template};
 
 use super::*;
 use crate::assignments::Scope;
+use crate::cache::Desired;
 use crate::http::HttpCache;
+
+fn in_scope(
+    cache: &mut HttpCache,
+    node: &str,
+    scope: &Scope,
+) -> BTreeMap<AssignmentKey, Assignment> {
+    let mut desired = Desired::default();
+    cache.add_assignments(Id::new(node), scope, &mut desired);
+    desired.into_assignments()
+}
 
 /// Advances `cache`, and returns the assignment of `web` for a node.
 fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServiceAssignment> {
     cache.advance(&world.store.view());
-    let mut all = std::collections::BTreeMap::new();
-    cache.add_assignments(Id::new(node), &Scope::all(), &mut all);
+    let mut all = in_scope(cache, node, &Scope::all());
     let service = all.remove(&AssignmentKey::HttpService(IdBuf::new("web")));
     assert_eq!(all.contains_key(&AssignmentKey::HttpSettings), service.is_some());
     match service?.item {
@@ -82,8 +92,7 @@ fn excluded_node_receives_no_key_or_password_hash_of_a_domain() {
     assert_eq!(routes[1], shop);
 
     for (node, expected) in [("edge", &["bank", "shop", "wildcard"][..]), ("other", &["shop"])] {
-        let mut all = std::collections::BTreeMap::new();
-        cache.add_assignments(Id::new(node), &Scope::all(), &mut all);
+        let mut all = in_scope(&mut cache, node, &Scope::all());
         all.retain(|key, _| matches!(key, AssignmentKey::Certificate(_)));
         let expected = expected.iter().map(|id| AssignmentKey::Certificate(IdBuf::new(*id)));
         assert_eq!(Vec::from_iter(all.into_keys()), Vec::from_iter(expected), "{node}");
@@ -100,8 +109,7 @@ fn only_changed_certificates_are_recomputed() {
     }
     cache.advance(&world.store.view());
     let scope = Scope { certificates: [IdBuf::new("changed")].into(), ..Scope::default() };
-    let mut desired = std::collections::BTreeMap::new();
-    cache.add_assignments(Id::new("a"), &scope, &mut desired);
+    let desired = in_scope(&mut cache, "a", &scope);
     assert_eq!(
         Vec::from_iter(desired.into_keys()),
         [AssignmentKey::Certificate(IdBuf::new("changed"))]

@@ -47,6 +47,7 @@ fn assignment_key(assignment: &Assignment) -> AssignmentKey {
 fn shared_digest(assignment: &Assignment) -> Option<u64> {
     match assignment.item.as_ref()? {
         Item::Endpoint(endpoint) => Some(endpoint.digest),
+        Item::HttpService(service) => Some(service.digest),
         Item::NetworkNodes(nodes) => Some(nodes.digest),
         _ => None,
     }
@@ -56,6 +57,9 @@ fn apply_patch(base: &Assignment, partial: Assignment, change: &AssignmentPatch)
     let item = match (base.item.as_ref().unwrap(), partial.item.unwrap()) {
         (Item::Endpoint(old), Item::Endpoint(new)) => {
             Item::Endpoint(patch::apply(old, new, change).unwrap())
+        }
+        (Item::HttpService(old), Item::HttpService(new)) => {
+            Item::HttpService(patch::apply(old, new, change).unwrap())
         }
         (Item::NetworkNodes(old), Item::NetworkNodes(new)) => {
             Item::NetworkNodes(patch::apply(old, new, change).unwrap())
@@ -75,7 +79,7 @@ fn open_stream(
     let mut desired = cache.desired(view, Id::new(node), &Scope::all());
     let mut http = HttpCache::default();
     http.advance(view);
-    http.add_assignments(Id::new(node), &Scope::all(), &mut desired.own);
+    http.add_assignments(Id::new(node), &Scope::all(), &mut desired);
 
     let mut assignment_set = AssignmentSet::new(0, Id::new(node));
     let known = KnownDigests::new(table.digests());
@@ -362,7 +366,7 @@ impl SimulatedAgents {
                 scope = Scope::all();
                 desired = self.cache.desired(&view, Id::new(node), &scope);
             }
-            self.http.add_assignments(Id::new(node), &scope, &mut desired.own);
+            self.http.add_assignments(Id::new(node), &scope, &mut desired);
             for message in
                 assignment_set.incremental_messages(&scope, desired, &mut self.cache.peers)
             {
@@ -371,10 +375,9 @@ impl SimulatedAgents {
             table.assert_current(&view, node);
 
             let all = node_assignments(&view, Id::new(node));
-            let cached = self.cache.desired(&view, Id::new(node), &Scope::all());
-            let mut cached = cached.into_assignments();
+            let mut cached = self.cache.desired(&view, Id::new(node), &Scope::all());
             self.http.add_assignments(Id::new(node), &Scope::all(), &mut cached);
-            assert_eq!(cached, all, "{node}: cached endpoints should match");
+            assert_eq!(cached.into_assignments(), all, "{node}: cached endpoints should match");
         }
     }
 }
