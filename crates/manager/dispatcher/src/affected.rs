@@ -2,20 +2,20 @@
 //! When a task changes, only the nodes on its networks recompute its service's endpoints.
 //!
 //! A *local* change concerns what a node needs for its own tasks, such as secrets, volumes and
-//! networks. A task is *self-contained* if it needs none that the node lacks, so it can be sent
-//! alone. An *urgent* change must not be delayed by [`pacing`](crate::pacing).
+//! networks. A task on networks that its node already has is sent with only its own *dependencies*:
+//! secrets, configs and credentials. An *urgent* change must not be delayed by
+//! [`pacing`](crate::pacing).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    Certificate, Cluster, Config, Network, NetworkAttachment, Node, Secret, Service, Task,
-    TaskState, Volume,
+    Certificate, Cluster, Config, Network, NetworkAttachment, Node, Secret, Service, Task, Volume,
 };
 use swarm_orchestrator::lease;
 use swarm_raft_store::{Action, Change, View};
 
-use super::assignments::{Scope, is_self_contained};
+use super::assignments::{AssignmentKey, Scope, dependencies, has_attached_node};
 use super::endpoint::{
     attachments, has_static_address, is_ready, is_routable, is_starting, service_networks,
 };
@@ -28,10 +28,10 @@ use crate::http_settings::{excluded_domains, is_proxy_node};
 pub(super) struct Affected {
     /// Nodes with changes to their tasks or task dependencies.
     nodes_with_local_changes: BTreeSet<IdBuf<Node>>,
-    /// Changed tasks that have no dependencies, keyed by node.
-    pub(super) tasks_by_node: BTreeMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
-    /// Whether `tasks_by_node` contains a task that was already assigned.
-    pub(super) has_task_updates: bool,
+    /// Changed tasks that need no other networks, keyed by node.
+    tasks_by_node: BTreeMap<IdBuf<Node>, BTreeSet<IdBuf<Task>>>,
+    /// The dependencies of `tasks_by_node`.
+    dependencies_by_node: BTreeMap<IdBuf<Node>, BTreeSet<AssignmentKey>>,
     /// Nodes that gained or lost a singleton task.
     nodes_with_lease_changes: BTreeSet<IdBuf<Node>>,
     /// Nodes whose network attachments changed, so that all of their assignments must be
@@ -95,9 +95,8 @@ impl Affected {
         self.mark_service(service.id(), networks);
         self.record_network_policy(view, service, action, old);
 
-        // Once the service is gone, its tasks count as self-contained, and their changes no longer
-        // recompute the credentials of their nodes. The nodes must therefore drop the credentials
-        // now.
+        // Once the service is gone, its credentials are no longer a dependency of its tasks, so
+        // their changes would not remove them. The nodes must therefore drop the credentials now.
         let revokes_auth = action == Action::Removed && service.registry_auth.is_some();
         let changes_auth =
             old.is_some_and(|old| old.limited_registry_auth() != service.limited_registry_auth());
@@ -165,9 +164,11 @@ impl Affected {
             self.nodes_with_lease_changes.extend(nodes.clone());
         }
 
-        if versions(old, task).all(|task| is_self_contained(view, task)) {
-            self.has_task_updates |= old.is_some_and(|old| old.state() >= TaskState::Assigned);
+        if versions(old, task).all(|task| has_attached_node(view, task)) {
+            let keys: Vec<_> =
+                versions(old, task).flat_map(|task| dependencies(view, task)).collect();
             for node in nodes {
+                self.dependencies_by_node.entry(node.clone()).or_default().extend(keys.clone());
                 self.tasks_by_node.entry(node).or_default().insert(task.id().to_owned());
             }
         } else {
@@ -325,6 +326,7 @@ impl Affected {
                 || self.nodes_with_local_changes.contains(node_id),
             lease_changed: self.nodes_with_lease_changes.contains(node_id),
             tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
+            dependencies: self.dependencies_by_node.get(node_id).cloned().unwrap_or_default(),
             http: self.http.all,
             services: self.network_policies.clone(),
             peers: self.changed_peers.iter().any(|id| *id != node_id),

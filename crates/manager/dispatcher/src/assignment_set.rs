@@ -207,6 +207,7 @@ impl AssignmentSet {
         if covers_only_tasks {
             let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));
             return tasks
+                .chain(scope.dependencies.iter().cloned())
                 .filter(|key| !desired.contains_key(key) && self.digests.contains_key(key))
                 .collect();
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Assignment, Certificate, Config, ConfigAssignment, EndpointAssignment, Network,
-    NetworkAssignment, NetworkNodesAssignment, NetworkPolicyAssignment, Node, RegistryAuth,
+    NetworkAssignment, NetworkNodesAssignment, NetworkPolicyAssignment, Node,
     RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState, TunnelAssignment,
     Volume, VolumeAssignment, assignment,
 };
@@ -66,8 +66,10 @@ pub(super) struct Scope {
     pub(super) node_assignments: bool,
     /// Whether the node may have gained its first singleton or lost its last.
     pub(super) lease_changed: bool,
-    /// IDs of changed tasks that have no dependencies.
+    /// IDs of changed tasks that use only networks to which the node is attached.
     pub(super) tasks: BTreeSet<IdBuf<Task>>,
+    /// The secrets, configs and registry credentials of `tasks`.
+    pub(super) dependencies: BTreeSet<AssignmentKey>,
     /// IDs of the services with changed endpoints or a changed network policy.
     pub(super) services: BTreeSet<IdBuf<Service>>,
     /// Whether the peer list or the nodes of a network may have changed.
@@ -92,6 +94,7 @@ impl Scope {
         self.node_assignments |= other.node_assignments;
         self.lease_changed |= other.lease_changed;
         self.tasks.extend(other.tasks);
+        self.dependencies.extend(other.dependencies);
         self.services.extend(other.services);
         self.peers |= other.peers;
         self.http |= other.http;
@@ -108,8 +111,10 @@ impl Scope {
             || match key {
                 AssignmentKey::Secret(_)
                 | AssignmentKey::Config(_)
-                | AssignmentKey::RegistryAuth(_)
-                | AssignmentKey::Network(_)
+                | AssignmentKey::RegistryAuth(_) => {
+                    self.node_assignments || self.dependencies.contains(key)
+                }
+                AssignmentKey::Network(_)
                 | AssignmentKey::Volume(_)
                 | AssignmentKey::Floating
                 | AssignmentKey::Tunnel => self.node_assignments,
@@ -146,6 +151,9 @@ pub(super) fn assignments_in_scope(
 
     if scope.all || scope.node_assignments {
         add_node_assignments(view, node, &node_networks(view, node), &mut assignments);
+    }
+    if scope.all || scope.node_assignments || !scope.dependencies.is_empty() {
+        add_dependencies(view, node_id, scope, &mut assignments);
     }
 
     if scope.all {
@@ -189,10 +197,6 @@ fn add_node_assignments(
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     for task in view.tasks_by_node(node.id()) {
-        if !task.is_terminal() && task.state() >= TaskState::Assigned {
-            add_secrets_and_configs(view, task, assignments);
-            add_registry_auth(view, task, assignments);
-        }
         add_task(view, task, assignments);
     }
 
@@ -271,77 +275,74 @@ fn add_volumes<'a>(
     }
 }
 
-/// Adds the registry credentials for the task's image.
-fn add_registry_auth(
-    view: &View,
-    task: &Task,
-    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
-) {
-    let service = view.get::<Service>(task.service_id());
-    let Some(service) = service.filter(|service| service.registry_auth.is_some()) else { return };
-    let key = AssignmentKey::RegistryAuth(task.service_id().to_owned());
-    assignments.entry(key).or_insert_with(|| {
-        let item = RegistryAuthAssignment {
-            service_id: task.service_id.clone(),
-            auth: service.limited_registry_auth(),
-        };
-        to_assignment(assignment::Item::RegistryAuth(item))
-    });
-}
-
-fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
-    view.get::<Service>(task.service_id())?.registry_auth.as_ref()
-}
-
-/// Returns whether the task needs no secrets, configs or credentials, and uses only networks that
-/// its node is already attached to.
-pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
-    let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
-    let mounts_files = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
-    if mounts_files || registry_auth(view, task).is_some() {
-        return false;
-    }
-
+/// Returns whether the task uses only networks that its node is already attached to.
+pub(super) fn has_attached_node(view: &View, task: &Task) -> bool {
     task.networks.iter().all(|network| {
         let node = view.node_of(task);
         node.is_some_and(|node| node.attachments.iter().any(|a| a.network_id == network.network_id))
     })
 }
 
-/// Adds only the secrets and configs that the task mounts.
-fn add_secrets_and_configs(
-    view: &View,
-    task: &Task,
-    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
-) {
-    let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
-
-    for id in container.secrets.iter().map(|r| r.secret_id()) {
-        let key = AssignmentKey::Secret(id.to_owned());
-        let Some(secret) = view.get::<Secret>(id) else { continue };
-        assignments.entry(key).or_insert_with(|| {
-            let spec = secret.spec.clone().unwrap_or_default();
-            let is_template = !spec.template_driver.is_empty();
-            to_assignment(assignment::Item::Secret(SecretAssignment {
-                id: id.into(),
-                data: spec.data,
-                is_template,
-            }))
-        });
+/// Returns the keys of the secrets and configs that the task mounts, and of the registry credentials
+/// for its image.
+pub(super) fn dependencies(view: &View, task: &Task) -> Vec<AssignmentKey> {
+    let mut keys = Vec::new();
+    if let Some(container) = task.spec.as_ref().and_then(|spec| spec.container.as_ref()) {
+        let secrets = container.secrets.iter().map(|secret| secret.secret_id().to_owned());
+        let configs = container.configs.iter().map(|config| config.config_id().to_owned());
+        keys.extend(secrets.map(AssignmentKey::Secret));
+        keys.extend(configs.map(AssignmentKey::Config));
     }
 
-    for id in container.configs.iter().map(|r| r.config_id()) {
-        let key = AssignmentKey::Config(id.to_owned());
-        let Some(config) = view.get::<Config>(id) else { continue };
-        assignments.entry(key).or_insert_with(|| {
-            let spec = config.spec.clone().unwrap_or_default();
+    let service = view.get::<Service>(task.service_id());
+    if service.is_some_and(|service| service.registry_auth.is_some()) {
+        keys.push(AssignmentKey::RegistryAuth(task.service_id().to_owned()));
+    }
+    keys
+}
+
+/// Adds the dependencies within `scope` that any live task of the node needs. All tasks are examined,
+/// because a secret of a task that has stopped must remain while another one mounts it.
+fn add_dependencies(
+    view: &View,
+    node_id: &Id<Node>,
+    scope: &Scope,
+    assignments: &mut BTreeMap<AssignmentKey, Assignment>,
+) {
+    let live = view.tasks_by_node(node_id).filter(|task| !task.is_terminal());
+    for task in live.filter(|task| task.state() >= TaskState::Assigned) {
+        for key in dependencies(view, task) {
+            if scope.covers(&key)
+                && !assignments.contains_key(&key)
+                && let Some(item) = dependency_item(view, &key)
+            {
+                assignments.insert(key, to_assignment(item));
+            }
+        }
+    }
+}
+
+/// Returns the item for a key from [`dependencies`], or `None` if its object does not exist.
+fn dependency_item(view: &View, key: &AssignmentKey) -> Option<assignment::Item> {
+    match key {
+        AssignmentKey::Secret(id) => {
+            let spec = view.get::<Secret>(id)?.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
-            to_assignment(assignment::Item::Config(ConfigAssignment {
-                id: id.into(),
-                data: spec.data,
-                is_template,
-            }))
-        });
+            let secret = SecretAssignment { id: id.to_string(), data: spec.data, is_template };
+            Some(assignment::Item::Secret(secret))
+        }
+        AssignmentKey::Config(id) => {
+            let spec = view.get::<Config>(id)?.spec.clone().unwrap_or_default();
+            let is_template = !spec.template_driver.is_empty();
+            let config = ConfigAssignment { id: id.to_string(), data: spec.data, is_template };
+            Some(assignment::Item::Config(config))
+        }
+        AssignmentKey::RegistryAuth(id) => {
+            let auth = view.get::<Service>(id)?.limited_registry_auth();
+            let item = RegistryAuthAssignment { service_id: id.to_string(), auth };
+            Some(assignment::Item::RegistryAuth(item))
+        }
+        _ => None,
     }
 }
 

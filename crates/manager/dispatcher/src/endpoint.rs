@@ -54,8 +54,10 @@ impl EndpointCache {
         if self.by_service.is_empty() {
             return;
         }
-        if view.changes_since::<Network>(&before).next().is_some() {
-            return self.by_service.clear();
+        for (old, new) in view.changes_since::<Network>(&before) {
+            for network in old.into_iter().chain(new) {
+                self.invalidate_network(network);
+            }
         }
 
         for (old, new) in view.changes_since::<Service>(&before) {
@@ -137,6 +139,20 @@ impl EndpointCache {
 
     fn invalidate(&mut self, service_id: &Id<Service>) {
         self.by_service.remove(service_id);
+    }
+
+    /// Invalidates the services that have an endpoint on the network, or may gain one.
+    fn invalidate_network(&mut self, network: &Network) {
+        // Services join the ingress network through their ports, without naming it.
+        if network.is_ingress() {
+            return self.by_service.clear();
+        }
+
+        self.by_service.retain(|service_id, endpoints| {
+            let configs = self.view.get::<Service>(service_id).map_or(&[][..], Service::networks);
+            let is_target = configs.iter().any(|config| config.network_id() == network.id());
+            !is_target && endpoints.iter().all(|(id, _)| *id != network.id())
+        });
     }
 
     /// Returns the per-network endpoints of a service, or of a node's attached containers.

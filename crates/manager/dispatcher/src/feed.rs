@@ -1,17 +1,21 @@
 //! Notifies each session of the commits that affect its node. A single task serves all sessions and
 //! coalesces bursts of commits.
+//!
+//! A message and its acknowledgment cost the leader more than the changes in it. After a *round* of
+//! notifications to many nodes, the next one therefore waits, and covers all commits in between.
+//! Otherwise a deployment on a shared network would leave no time for heartbeats.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use swarm_raft_store::{Lagged, Subscription};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Shared;
 use super::affected::Affected;
 use super::pacing::Pacer;
 use super::stream::latest_http;
-use super::task_batch::TaskBatch;
 
 /// Maximum number of commits coalesced before sessions are notified.
 const MAX_COALESCED_COMMITS: usize = 1000;
@@ -19,22 +23,26 @@ const MAX_COALESCED_COMMITS: usize = 1000;
 /// Number of sessions notified before yielding to other tasks, especially Raft.
 const NOTIFY_BATCH_SIZE: usize = 16;
 
+/// Minimum number of nodes in a round for the next round to be delayed.
+const MIN_NODES_TO_DELAY: u32 = 100;
+/// Delay of the next round for each node in a round. Limits a leader to 2,500 messages per second.
+const INTERVAL_PER_NODE: Duration = Duration::from_micros(400);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Notifies the affected sessions of each batch of commits. Runs until dropped.
 pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscription) {
     let mut pacer = Pacer::default();
-    let mut new_tasks = TaskBatch::default();
 
     loop {
         // Wait for a commit, or until delayed changes are due.
-        let deadline = [pacer.deadline(), new_tasks.deadline()].into_iter().flatten().min();
-        let mut event = match deadline {
+        let mut event = match pacer.deadline() {
             Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
             None => Some(events.next().await),
         };
 
         // Merge the commits that are already queued. `event` is `None` if a deadline ended the
         // wait.
-        let mut changes = new_tasks.resume();
+        let mut changes = Affected::default();
         for count in 1..=MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
@@ -47,21 +55,28 @@ pub(super) async fn forward_store_events(shared: &Shared, events: &mut Subscript
             event = if count < MAX_COALESCED_COMMITS { events.next().now_or_never() } else { None };
         }
 
-        // Each pacer holds back the changes that can wait, and releases those that are due.
+        // The pacer holds back the changes that can wait, and releases those that are due.
         changes.http = latest_http(shared).take_changes();
-        pacer.pace(&shared.store.view(), &mut changes, Instant::now());
-        new_tasks.pace(&mut changes, Instant::now());
-        notify(shared, &changes).await;
+        let started_at = Instant::now();
+        pacer.pace(&shared.store.view(), &mut changes, started_at);
+
+        let nodes = notify(shared, &changes).await;
+        if nodes >= MIN_NODES_TO_DELAY {
+            sleep_until(started_at + INTERVAL_PER_NODE.saturating_mul(nodes).min(MAX_INTERVAL))
+                .await;
+        }
     }
 }
 
-async fn notify(shared: &Shared, changes: &Affected) {
+/// Notifies the sessions, and returns the number of nodes whose assignments may have changed.
+async fn notify(shared: &Shared, changes: &Affected) -> u32 {
     let view = shared.store.view();
     let affected = match changes.nodes() {
         Some(nodes) => nodes.into_iter().filter_map(|id| shared.sessions.get(id)).collect(),
         None => shared.sessions.all(),
     };
 
+    let mut nodes = 0;
     for (number, session) in affected.into_iter().enumerate() {
         if (number + 1).is_multiple_of(NOTIFY_BATCH_SIZE) {
             tokio::task::yield_now().await;
@@ -69,8 +84,11 @@ async fn notify(shared: &Shared, changes: &Affected) {
         if changes.affects_session(&session.node_id) {
             session.message_changed.notify_one();
         }
+
+        let scope = changes.scope_for(&view, &session.node_id);
+        nodes += u32::from(!scope.is_empty());
         // The returned change number is needed only to wait for the node, which the feed does not.
-        let _ = session.queue_changes(changes.scope_for(&view, &session.node_id));
+        let _ = session.queue_changes(scope);
     }
 
     // Advance the caches so that they do not retain an old view and all of its tasks. If the lock
@@ -78,4 +96,5 @@ async fn notify(shared: &Shared, changes: &Affected) {
     if let Ok(mut cache) = shared.cache.try_lock() {
         cache.advance(&shared.store.view());
     }
+    nodes
 }

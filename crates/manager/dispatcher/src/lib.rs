@@ -34,7 +34,6 @@ mod session;
 mod shared_item;
 mod status;
 mod stream;
-mod task_batch;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! on the service's networks compute their tables again, so one update per task would cost the square
 //! of the number of tasks on each node.
 //!
-//! Only the normal progress of tasks is delayed. These changes are sent immediately, together with
+//! Only the normal progress of tasks is delayed. These changes are sent in the next round, with
 //! everything that was delayed: a new address, a withdrawn backend, the first ready task of a
 //! service, and the change after which none of its tasks is starting or stopping.
 

@@ -1,5 +1,6 @@
 //! Computation of node assignments from a view.
 
+use futures::FutureExt;
 use prost::bytes::Bytes;
 use swarm_api::assignment::Item;
 use swarm_api::id::{Id, IdBuf};
@@ -10,6 +11,7 @@ use swarm_api::{
 use swarm_orchestrator::testing::{on_network, publish_port, task_template};
 
 use super::*;
+use crate::affected::Affected;
 use crate::assignments::Scope;
 use crate::endpoint::EndpointCache;
 use crate::peer_list::PeerList;
@@ -225,6 +227,9 @@ fn endpoints_are_cached_until_changed() {
         Arc::ptr_eq(&first, &endpoint(&world)),
         "another service should not invalidate the cache"
     );
+    world.create_network("unrelated", |_| {});
+    world.run_passes();
+    assert!(Arc::ptr_eq(&first, &endpoint(&world)), "nor should another network");
     world.set_node_state("b", NodeState::NodeDown);
     assert!(
         Arc::ptr_eq(&first, &endpoint(&world)),
@@ -236,4 +241,35 @@ fn endpoints_are_cached_until_changed() {
     assert!(matches!(endpoint(&world).item(), Item::Endpoint(e) if e.pending_delete));
     world.report_state("t0001", TaskState::Shutdown);
     assert!(lookup(&world).is_none());
+}
+
+#[test]
+fn task_change_recomputes_only_its_own_secrets_and_keeps_those_in_use() {
+    let mut world = World::new(&["a"]);
+    world.create(Config { id: "conf".into(), ..Default::default() });
+    for name in ["web", "db"] {
+        create_secret(&world, name);
+        world.create_service(name, 1, |spec| add_secret_and_config(spec, name));
+    }
+    world.converge();
+
+    let mut events = world.store.subscribe();
+    let task_id = world.tasks("web").remove(0).id;
+    world.report_state(&task_id, TaskState::Failed);
+
+    let view = world.store.view();
+    let mut affected = Affected::default();
+    for change in &events.next().now_or_never().unwrap().unwrap().changes {
+        affected.record(&view, change);
+    }
+    let scope = affected.scope_for(&view, Id::new("a"));
+    let desired = AssignmentCache::default().desired(&view, Id::new("a"), &scope);
+
+    // The config remains for `db`. The secret is in the scope but not desired, so it is removed.
+    assert_eq!(
+        Vec::from_iter(desired.own.into_keys()),
+        [AssignmentKey::Config(IdBuf::new("conf")), AssignmentKey::Task(IdBuf::new(task_id))]
+    );
+    assert!(scope.covers(&AssignmentKey::Secret(IdBuf::new("web"))));
+    assert!(!scope.covers(&AssignmentKey::Secret(IdBuf::new("db"))));
 }

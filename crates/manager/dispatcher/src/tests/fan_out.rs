@@ -1,10 +1,11 @@
 //! The messages for one change grow neither with the size of the service nor with the number of
 //! nodes that it does not concern. These tests count messages and bytes.
 
+use futures::FutureExt;
 use prost::Message;
 use swarm_api::assignment::Item;
 use swarm_api::id::IdBuf;
-use swarm_orchestrator::testing::on_network;
+use swarm_orchestrator::testing::{on_network, publish_port};
 
 use super::streaming::AssignmentTable;
 use super::*;
@@ -176,4 +177,35 @@ fn split_update_sends_policies_before_endpoints_and_tasks_last() {
         }
     }
     assert_eq!(order, "policy endpoint task ");
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_of_changes_for_many_nodes_is_sent_in_few_rounds() {
+    let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
+    let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    world.run_passes();
+
+    let leader = start_dispatcher(&world.store);
+    let mut nodes = Vec::new();
+    for name in &names {
+        nodes.push(Subscriber::connect(&leader, name, AssignmentTable::default()).await);
+    }
+    let node = &mut nodes[0];
+    node.receive(&world).await;
+
+    // A published port concerns every node. A round lasts as long as 20 of these steps.
+    let mut messages = 0;
+    for number in 0..30 {
+        world.create_service(&format!("web{number}"), 0, |spec| publish_port(spec, 80, 0));
+        world.run_passes();
+        sleep_secs(0.002).await;
+
+        while let Some(Some(message)) = node.stream.next().now_or_never() {
+            node.table.apply(message.unwrap());
+            messages += 1;
+        }
+    }
+
+    assert!((1..=3).contains(&messages), "{messages} messages");
+    node.receive(&world).await;
 }
