@@ -31,7 +31,7 @@ impl Backlog {
     /// Reduces a full scope to its urgent parts and queues the rest. Networks are never deferred,
     /// because there are few and other objects depend on them.
     pub(crate) fn defer_full_scope(&mut self, scope: &mut Scope, view: &View) {
-        if scope.full || scope.allocate_networks {
+        if std::mem::take(&mut scope.all_nodes) || scope.full {
             // Any node may need to gain or release an address.
             let nodes = view.all::<Node>().map(|n| n.id());
             self.nodes = requeue(nodes.collect(), &self.nodes);
@@ -101,6 +101,8 @@ fn service_ids(view: &View) -> Vec<&Id<Service>> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
     use crate::testing::World;
 
@@ -118,6 +120,23 @@ mod tests {
         backlog.take_batch(&mut scope);
         assert_eq!(scope.services.len(), 2);
         assert!(backlog.is_empty());
+    }
+
+    #[test]
+    fn new_network_does_not_queue_the_nodes() {
+        let mut world = World::new(&["a"]);
+        world.run_passes();
+        let mut events = world.store.subscribe();
+        world.create_network("app", |_| {});
+        world.run_passes();
+
+        let mut scope = Scope::default();
+        while let Some(commit) = events.next().now_or_never() {
+            commit.unwrap().changes.iter().for_each(|change| scope.add_change(change));
+        }
+        let mut backlog = Backlog::default();
+        backlog.defer_full_scope(&mut scope, &world.store.view());
+        assert!(scope.allocate_networks && backlog.is_empty());
     }
 
     #[test]

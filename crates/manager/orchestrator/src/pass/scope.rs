@@ -18,6 +18,8 @@ pub(crate) struct Scope {
     pub(crate) services: BTreeSet<IdBuf<Service>>,
     /// Nodes whose network attachments may need to change.
     pub(crate) nodes: BTreeSet<IdBuf<Node>>,
+    /// Whether any node may need to gain or release an address. The backlog then queues them all.
+    pub(crate) all_nodes: bool,
     /// Nodes that may no longer satisfy their tasks' requirements.
     pub(crate) nodes_to_enforce: BTreeSet<IdBuf<Node>>,
     /// Changed nodes that triggered a full reconciliation.
@@ -78,8 +80,9 @@ impl Scope {
             if change.action != Action::Updated || affects_tasks(volume, change.old()) {
                 self.add_volume(volume.id());
             }
-        } else if change.object::<Network>().is_some() {
+        } else if let Some(network) = change.object::<Network>() {
             self.allocate_networks = true;
+            self.all_nodes |= may_affect_nodes(change.action, network, change.old());
             self.retry_waiting = true;
         }
     }
@@ -195,6 +198,19 @@ impl Scope {
     pub(crate) fn nodes_to_enforce(&self, view: &View) -> BTreeSet<IdBuf<Node>> {
         if self.full { self.nodes(view) } else { self.nodes_to_enforce.clone() }
     }
+}
+
+/// Returns whether the change of a network can affect the attachments of nodes. A new network, until
+/// it has its first subnet, has no tasks that need one. Nodes join only ingress without a task.
+fn may_affect_nodes(action: Action, network: &Network, old: Option<&Network>) -> bool {
+    let is_new = match action {
+        Action::Created => true,
+        Action::Updated => {
+            old.is_some_and(|old| old.subnet.is_empty() && !network.subnet.is_empty())
+        }
+        Action::Removed => false,
+    };
+    !is_new || network.is_ingress()
 }
 
 /// Returns whether a service with named volumes and placement constraints was removed or changed. A
