@@ -350,18 +350,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let admitted = machine::admit(shared, &node_id, &request, remote).await?;
 
         let description = request.description;
-        let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
         // Open the session first; otherwise the node could be marked down right after registering
-        // as ready.
-        let session =
-            shared.sessions.open(&node_id, remote, &shared.leadership_lost, heartbeat_timeout);
+        // as ready. The node sends no heartbeats before the first message, and if it gives up on a
+        // slow registration, it needs time for another attempt.
+        let grace = liveness::registration_timeout(&shared.store.view());
+        let session = shared.sessions.open(&node_id, remote, &shared.leadership_lost, grace);
         let registered =
             register::register(shared, &session, description.as_ref(), admitted.as_ref()).await;
         if let Err(error) = registered {
             shared.sessions.close(&session);
             return Err(error.into());
         }
-        session.reset_deadline(heartbeat_timeout);
 
         let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         shared.streams.spawn(stream::stream_session(Arc::clone(shared), session, sender));
@@ -374,8 +373,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let view = self.shared.store.view();
-        session.reset_deadline(liveness::heartbeat_timeout(&view));
-        session.count_heartbeat();
+        session.record_heartbeat(liveness::heartbeat_timeout(&view));
         register::ensure_ready(&self.shared, &session).await?;
         machine::record_stamp(&self.shared, &session, request.get_ref().disk_stamp).await;
 

@@ -4,6 +4,10 @@
 //! A node is *ready* from its registration, and *disconnected* after it has closed its session. It
 //! is marked *down* in one of two ways: its session is *overdue* because heartbeats have stopped,
 //! or it has been *missing*, without any session on this leader, for the grace period.
+//!
+//! A failed node sends nothing. If many nodes reconnect or send late heartbeats instead, the delay
+//! is caused by *congestion* of the leader or its network, and silent nodes are given more time.
+//! Marking them down would replace their tasks, which adds to the load.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -35,6 +39,13 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 /// daemon reconnects within this time even on a busy host. A failed host does not close its
 /// session.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
+/// Additional time for silent nodes during congestion.
+const CONGESTION_GRACE: Duration = Duration::from_secs(30);
+/// Minimum number of delayed nodes that indicates congestion. Fewer may have their own problems, or
+/// may be hostile.
+const MIN_DELAYED_NODES: usize = 10;
+/// In a large cluster, one in this many nodes must be delayed.
+const NODES_PER_DELAYED_NODE: usize = 20;
 /// Number of deadline checks per heartbeat period while a node is late. At other times, there is
 /// one check per period.
 const CHECKS_PER_PERIOD: u32 = 4;
@@ -54,6 +65,18 @@ fn min_period(nodes: usize) -> Duration {
 /// Returns how long a node is considered alive after a heartbeat.
 pub(super) fn heartbeat_timeout(view: &View) -> Duration {
     heartbeat_period(view) * MAX_MISSED_HEARTBEATS
+}
+
+/// Returns how long a node without a working session has to open one.
+pub(super) fn registration_timeout(view: &View) -> Duration {
+    heartbeat_timeout(view) + DISCOVERY_GRACE
+}
+
+/// Returns the time by which nodes may currently exceed their deadlines.
+fn tolerance(shared: &Shared, view: &View) -> Duration {
+    let delayed = shared.sessions.count_recovered(registration_timeout(view));
+    let threshold = MIN_DELAYED_NODES.max(view.count::<Node>() / NODES_PER_DELAYED_NODE);
+    if delayed >= threshold { CONGESTION_GRACE } else { Duration::ZERO }
 }
 
 /// Marks unresponsive nodes down. Runs until the store fails permanently.
@@ -89,13 +112,14 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         let view = shared.store.view();
         shared.machines.retain_members(&view);
 
+        let tolerance = tolerance(shared, &view);
         let mut down: Vec<IdBuf<Node>> = Vec::new();
-        for session in shared.sessions.overdue() {
+        for session in shared.sessions.overdue(tolerance) {
             if shared.sessions.close(&session) {
                 down.push(session.node_id.clone());
             }
         }
-        down.extend(missing_nodes(shared, &view, &mut missing_since));
+        down.extend(missing_nodes(shared, &view, tolerance, &mut missing_since));
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {
@@ -128,6 +152,7 @@ fn check_delay(period: Duration, remaining: Option<Duration>) -> Duration {
 fn missing_nodes(
     shared: &Shared,
     view: &View,
+    tolerance: Duration,
     missing_since: &mut HashMap<IdBuf<Node>, Instant>,
 ) -> Vec<IdBuf<Node>> {
     let missing: Vec<&Node> = view
@@ -137,7 +162,7 @@ fn missing_nodes(
     let missing_ids: HashSet<&Id<Node>> = missing.iter().map(|node| node.id()).collect();
     missing_since.retain(|id, _| missing_ids.contains(&**id));
 
-    let default_limit = heartbeat_timeout(view) + DISCOVERY_GRACE;
+    let default_limit = registration_timeout(view);
     let now = Instant::now();
     let mut overdue = Vec::new();
     for node in missing {
@@ -148,7 +173,7 @@ fn missing_nodes(
 
         // The grace period starts when this leader first finds the node without a session.
         let since = *missing_since.entry(node.id().to_owned()).or_insert(now);
-        if now.duration_since(since) >= limit {
+        if now.duration_since(since) >= limit + tolerance {
             overdue.push(node.id().to_owned());
         }
     }

@@ -42,6 +42,9 @@ pub(super) struct Session {
     /// IDs of the former backends to which the node has packets in flight or HTTP requests.
     draining_tasks: watch::Sender<BTreeSet<IdBuf<Task>>>,
     deadline: Mutex<Instant>,
+    /// Time at which the node last proved to be alive after a delay, by registering or with a late
+    /// heartbeat.
+    recovered_at: Mutex<Instant>,
     /// The latest problems of the node, with the time of their receipt.
     pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
     /// The value of `Pending::singleton_changes` when the lease requirement was last computed, and
@@ -97,10 +100,6 @@ impl Session {
     /// Returns whether the node has not closed its stream.
     pub(super) fn is_connected(&self) -> bool {
         !self.disconnected.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn count_heartbeat(&self) {
-        self.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns whether the session's agent has been running since `contender_id` was first
@@ -224,6 +223,17 @@ impl Session {
         *self.deadline.lock() = Instant::now() + timeout;
     }
 
+    /// Resets the deadline for a heartbeat, which is late if half of `timeout` has passed.
+    pub(super) fn record_heartbeat(&self, timeout: Duration) {
+        let now = Instant::now();
+        if self.is_overdue(now + timeout / 2) {
+            *self.recovered_at.lock() = now;
+        }
+
+        self.reset_deadline(timeout);
+        self.heartbeats.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Returns whether a heartbeat may cause a write now, and if so restarts the interval.
     pub(super) fn try_reserve_write(&self) -> bool {
         let mut last_write = self.last_write.lock();
@@ -282,6 +292,7 @@ impl Sessions {
             settled: watch::Sender::new(0),
             draining_tasks: watch::Sender::default(),
             deadline: Mutex::new(Instant::now() + grace),
+            recovered_at: Mutex::new(Instant::now()),
             problems: Mutex::default(),
             lease_cache: Mutex::default(),
             last_write: Mutex::default(),
@@ -353,10 +364,16 @@ impl Sessions {
         due.map(|session| session.node_id.clone()).collect()
     }
 
-    /// Returns the sessions that have missed their deadline.
-    pub(super) fn overdue(&self) -> Vec<Arc<Session>> {
+    /// Returns the number of nodes that have registered or sent a late heartbeat within `window`.
+    pub(super) fn count_recovered(&self, window: Duration) -> usize {
+        let by_node = self.by_node.lock();
+        by_node.values().filter(|session| session.recovered_at.lock().elapsed() < window).count()
+    }
+
+    /// Returns the sessions that have missed their deadline by at least `tolerance`.
+    pub(super) fn overdue(&self, tolerance: Duration) -> Vec<Arc<Session>> {
         let now = Instant::now();
-        self.all().into_iter().filter(|s| s.is_overdue(now)).collect()
+        self.all().into_iter().filter(|s| *s.deadline.lock() + tolerance <= now).collect()
     }
 }
 
@@ -387,8 +404,14 @@ mod tests {
         tokio::time::advance(delay).await;
         active.reset_deadline(GRACE);
         sessions.extend_for_stall(delay, GRACE);
-        assert!(sessions.overdue().is_empty());
+        assert!(sessions.overdue(Duration::ZERO).is_empty());
         tokio::time::advance(GRACE).await;
-        assert_eq!(sessions.overdue().len(), 2, "{} {}", silent.node_id, active.node_id);
+        assert_eq!(
+            sessions.overdue(Duration::ZERO).len(),
+            2,
+            "{} {}",
+            silent.node_id,
+            active.node_id
+        );
     }
 }

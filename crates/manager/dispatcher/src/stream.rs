@@ -18,7 +18,9 @@ use super::assignment_set::AssignmentSet;
 use super::assignments::{AssignmentKey, Scope};
 use super::cache::AssignmentCache;
 use super::http::HttpCache;
-use super::liveness::{RESTART_GRACE, StateChange, heartbeat_period, update_states};
+use super::liveness::{
+    RESTART_GRACE, StateChange, heartbeat_period, heartbeat_timeout, update_states,
+};
 use super::register::session_message;
 use super::session::Session;
 use super::shared_item::KnownDigests;
@@ -47,6 +49,11 @@ pub(super) async fn stream_session(
             let error = ApiError::NodeRemoved(session.node_id.to_string());
             return send_final_error(&sender, error.into());
         };
+
+        // The node starts its heartbeats when it has the first message.
+        if last_sent.is_none() {
+            session.reset_deadline(heartbeat_timeout(&view));
+        }
 
         if last_sent.as_ref() != Some(&next) {
             last_sent = Some(next.clone());

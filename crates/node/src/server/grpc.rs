@@ -12,6 +12,7 @@ use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use swarm_access::managers::peers::CONNECTION_WINDOW;
 use swarm_budget::{Account, Protocol, Tier};
 use swarm_ca::Keepalive;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -103,6 +104,14 @@ impl Http2Server {
                 .initial_connection_window_size(READ_ONLY_WINDOW)
                 .initial_stream_window_size(SMALL_WINDOW)
                 .max_send_buf_size(SMALL_SEND_BUFFER);
+        }
+        if tier == Tier::Manager {
+            // The calls of hundreds of nodes share this connection, and a busy leader finds many of
+            // them canceled. The default limits take that for an attack, and would end all sessions.
+            builder
+                .initial_connection_window_size(CONNECTION_WINDOW)
+                .max_pending_accept_reset_streams(usize::MAX)
+                .max_local_error_reset_streams(None);
         }
         if tier == Tier::Anonymous {
             builder.initial_connection_window_size(SMALL_WINDOW);

@@ -20,6 +20,11 @@ use crate::managers::peer_exit;
 /// its last request completes.
 const MAX_CHANNELS: usize = 256;
 
+/// HTTP/2 connection window in bytes that a manager grants to another. The `h2` crate closes a
+/// connection with more than one unread small frame per 512 bytes of it, and a follower forwards a
+/// few concurrent calls for each of its nodes.
+pub const CONNECTION_WINDOW: u32 = 16 << 20;
+
 /// Selects one of the connections to a peer. Streams on a connection share its flow control window,
 /// so a caller that does not read its responses would stall all other streams.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -28,6 +33,9 @@ pub enum ChannelClass {
     OwnRequests,
     /// Forwarded node sessions and heartbeats.
     Sessions,
+    /// Forwarded assignments. Those of a large deployment would otherwise delay the responses to
+    /// heartbeats until the nodes close their sessions.
+    Assignments,
     /// Other forwarded node requests.
     Nodes,
     /// Forwarded requests from peers without a certificate. Their responses are small.
@@ -40,7 +48,7 @@ impl ChannelClass {
     /// Returns the channel class for a request from `caller` to `path`.
     pub fn for_request(caller: Option<&Caller>, path: &str) -> Self {
         if path.starts_with("/swarm.v1.Dispatcher/") && caller.is_none_or(is_node) {
-            return Self::Sessions;
+            return if path.ends_with("/Assignments") { Self::Assignments } else { Self::Sessions };
         }
 
         match caller {
@@ -135,6 +143,10 @@ mod tests {
         assert_eq!(
             class(Tier::Worker, "w1", "/swarm.v1.LogBroker/PublishLogs"),
             ChannelClass::Nodes
+        );
+        assert_eq!(
+            class(Tier::Worker, "w1", "/swarm.v1.Dispatcher/Assignments"),
+            ChannelClass::Assignments
         );
         assert_eq!(class(Tier::Anonymous, "a", heartbeat), ChannelClass::Anonymous);
         assert_ne!(class(Tier::ReadOnly, "v", heartbeat), ChannelClass::Sessions);

@@ -1,4 +1,4 @@
-//! The pause of eviction when most nodes fail together.
+//! Eviction is paused when most nodes fail together, and delayed while the leader is congested.
 
 use swarm_orchestrator::EVICTION_PAUSE;
 
@@ -50,4 +50,51 @@ async fn pauses_if_no_node_reaches_a_new_leader() {
     let agents = [leader.open_session("a").await];
     keep_alive(&leader, &agents, 12).await;
     assert_eq!(paused(&world), 3);
+}
+
+/// Returns the seconds until a silent node is marked down, while twelve others send a heartbeat every
+/// `interval` seconds.
+async fn seconds_until_down(interval: u64) -> u64 {
+    let names: Vec<String> = (0..13).map(|number| format!("n{number}")).collect();
+    let world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let leader = start_dispatcher(&world.store);
+    let mut agents = Vec::new();
+    for name in &names {
+        agents.push(leader.open_session(name).await);
+    }
+    // The registrations themselves count as congestion.
+    keep_alive(&leader, &agents, 10).await;
+
+    let started_at = tokio::time::Instant::now();
+    while node_state(&world, "n0") != NodeState::NodeDown {
+        keep_alive(&leader, &agents[1..], 1).await;
+        sleep_secs((interval - 1) as f64).await;
+    }
+    started_at.elapsed().as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_node_has_more_time_while_many_heartbeats_are_late() {
+    assert!(seconds_until_down(1).await <= 5);
+
+    // This interval is late, but the first such heartbeats precede the silent node's deadline.
+    let congested = seconds_until_down(2).await;
+    assert!((30..=40).contains(&congested), "{congested} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_not_marked_down_while_it_waits_for_its_first_message() {
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+
+    // The first message needs the cache, for which the streams of all nodes queue.
+    let cache = leader.dispatcher.shared.cache.lock().await;
+    let release = async {
+        sleep_secs(4.8).await;
+        drop(cache);
+    };
+    let (agent, ()) = tokio::join!(leader.open_session("a"), release);
+
+    keep_alive(&leader, &[agent], 1).await;
+    assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
 }
