@@ -31,6 +31,8 @@ pub(crate) struct Process {
     /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been
     /// applied yet.
     networks: BTreeMap<u32, Option<Network>>,
+    /// Whether the last reconciliation succeeded, with a process of the current version.
+    is_synchronized: bool,
 }
 
 #[derive(Debug)]
@@ -53,7 +55,14 @@ impl Process {
     /// Creates the reconciler. `restored_vnis` identifies the networks left by a previous daemon.
     pub fn new(instance: Instance<Request>, host_ns: NetNs, restored_vnis: Vec<u32>) -> Self {
         let networks = restored_vnis.into_iter().map(|vni| (vni, None)).collect();
-        Self { instance, host_ns, started_at: Instant::now(), mesh: None, networks }
+        Self {
+            instance,
+            host_ns,
+            started_at: Instant::now(),
+            mesh: None,
+            networks,
+            is_synchronized: false,
+        }
     }
 
     pub fn set_mesh(&mut self, mesh: protocol::Mesh) -> Result<()> {
@@ -78,8 +87,25 @@ impl Process {
     pub fn set_network(&mut self, table: protocol::Network, device: (u32, NetNs)) -> Result<()> {
         let (tap_index, ns) = device;
         let digest = digest(&table);
-        self.networks.insert(table.vni, Some(Network { table, digest, tap_index, ns }));
-        self.reconcile().map(drop)
+        let network = Network { table, digest, tap_index, ns };
+
+        let is_applied = self.try_update(&network);
+        self.networks.insert(network.table.vni, Some(network));
+        if is_applied { Ok(()) } else { self.reconcile().map(drop) }
+    }
+
+    /// Sends only `network`, without requesting the status of all networks and peers. Returns whether
+    /// that was sufficient, which it is not for a new device or after a restart of the process.
+    fn try_update(&mut self, network: &Network) -> bool {
+        if !self.is_synchronized || !self.instance.is_connected() {
+            return false;
+        }
+
+        // After an error, the reconciliation tries again and reports it.
+        let update = Request::Network(network.table.clone());
+        let Ok(status) = request(&mut self.instance, &update) else { return false };
+        let reported = status.networks.get(&network.table.vni);
+        reported.is_some_and(|reported| reported.device == network.tap_index)
     }
 
     pub fn remove_network(&mut self, vni: u32) -> Result<()> {
@@ -90,6 +116,7 @@ impl Process {
     /// Reconciles the process and returns its status. If there are no networks, stops the process
     /// and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
+        self.is_synchronized = false;
         if self.networks.is_empty() {
             stop(&mut self.instance)?;
             return Ok(None);
@@ -101,7 +128,10 @@ impl Process {
             Err(_) if was_connected && !self.instance.is_connected() => self.send_differences(),
             result => result,
         };
-        result.map(Some)
+
+        let status = result?;
+        self.is_synchronized = status.version == VERSION;
+        Ok(Some(status))
     }
 
     fn send_differences(&mut self) -> Result<Status> {
@@ -140,7 +170,7 @@ impl Process {
             let current = reported.get(&vni).cloned().unwrap_or_default();
             if current.digest != network.digest {
                 let update = Request::Network(network.table.clone());
-                status = request(&mut self.instance, &update)?;
+                status.networks.extend(request(&mut self.instance, &update)?.networks);
             }
 
             // The process does not have this TAP device open, for example because it was recreated.

@@ -191,8 +191,14 @@ impl Process {
             return Status { paths: self.paths.wait_for_change(known), ..Status::default() };
         }
 
+        // A network changes with each of its tasks, and the full status grows with the cluster.
+        let vni = if let Request::Network(network) = &request { Some(network.vni) } else { None };
         let error = self.apply(request, files).err().map(|error| error.to_string());
-        Status { error, ..self.status() }
+        let status = match vni {
+            Some(vni) => self.network_status(|other| other == vni),
+            None => self.status(),
+        };
+        Status { error, ..status }
     }
 
     fn apply(&self, request: Request, mut files: Vec<OwnedFd>) -> Result<(), RequestError> {
@@ -229,13 +235,24 @@ impl Process {
 
     fn status(&self) -> Status {
         let config = self.config();
+        Status {
+            peers: config.mesh.peers().map(|peer| (peer.id.clone(), peer.status())).collect(),
+            paths: self.paths.get(),
+            dropped: self.drops.read(),
+            ..self.network_status(|_| true)
+        }
+    }
+
+    /// Returns the digests of the mesh and of the networks whose VNI is selected.
+    fn network_status(&self, is_selected: impl Fn(u32) -> bool) -> Status {
+        let config = self.config();
         let taps = self.taps.load();
 
         let mut networks: BTreeMap<u32, NetworkStatus> = BTreeMap::new();
-        for network in config.networks.values() {
+        for network in config.networks.values().filter(|network| is_selected(network.vni)) {
             networks.entry(network.vni).or_default().digest = network.digest;
         }
-        for tap in taps.values() {
+        for tap in taps.values().filter(|tap| is_selected(tap.vni)) {
             networks.entry(tap.vni).or_default().device = tap.ifindex;
         }
 
@@ -244,10 +261,7 @@ impl Process {
             mesh: config.mesh.digest,
             port: self.socket().map(|_| config.mesh.port),
             networks,
-            peers: config.mesh.peers().map(|peer| (peer.id.clone(), peer.status())).collect(),
-            paths: self.paths.get(),
-            dropped: self.drops.read(),
-            error: None,
+            ..Status::default()
         }
     }
 

@@ -29,7 +29,7 @@ pub enum Request {
     /// Configures the peers and keys. If the port is not [`Status::port`], the sockets from
     /// [`bind_sockets`](crate::bind_sockets) must be attached to the request.
     Mesh(Mesh),
-    /// Creates or updates a network.
+    /// Creates or updates a network. The response omits the peers, paths and other networks.
     Network(Network),
     /// Removes a network.
     RemoveNetwork { vni: u32 },
