@@ -91,8 +91,9 @@ impl Agent {
     pub async fn run(self: Arc<Self>, managers: Arc<[String]>) {
         let mut backoff = BACKOFF.delays();
         for attempt in self.number.. {
-            let Err(_) = self.run_session(&managers[attempt % managers.len()], &mut backoff).await;
-            self.state().synced_at = None;
+            let addr = &managers[attempt % managers.len()];
+            let Err(status) = self.run_session(addr, &mut backoff).await;
+            self.state().record_failure(&status);
 
             let jitter = 1.0 + rand::random::<f64>();
             sleep(backoff.next_delay().mul_f64(jitter)).await;
@@ -197,7 +198,7 @@ impl Agent {
             if !updates.is_empty() {
                 let session_id = session_id.to_owned();
                 let request = UpdateTaskStatusRequest { session_id, updates: updates.clone() };
-                client.update_task_status(request).await?;
+                with_timeout(CALL_TIMEOUT, client.update_task_status(request)).await?;
                 self.state().mark_reported(&updates);
             }
             // The agent owns the sender.

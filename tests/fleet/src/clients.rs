@@ -84,7 +84,11 @@ async fn poll(client: &Client) {
     call!(client, list_stack_policies, ListStackPoliciesRequest {}).unwrap();
     call!(client, get_cluster, GetClusterRequest {}).unwrap();
     call!(client, list_volumes, ListVolumesRequest::default()).unwrap();
-    client.usage().get_usage(GetUsageRequest::default()).await.unwrap();
+
+    // This call is not retried, so it fails during an election.
+    if let Err(status) = client.usage().get_usage(GetUsageRequest::default()).await {
+        println!("the web UI has no usage: {}", status.message());
+    }
 }
 
 /// Maintains the cache of `top` and the web UI until it shows `tasks` running tasks. Returns the

@@ -1,6 +1,7 @@
 //! The managers and agents of a run, and the measurement of what a phase costs them.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
+#![expect(clippy::unwrap_used, clippy::print_stderr, reason = "benchmark code")]
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +30,8 @@ pub struct Counters {
     pub time: Instant,
     /// CPU time in seconds, in the order of [`Cluster::managers`].
     cpu_seconds: Vec<f64>,
+    /// CPU time of this process, which runs the nodes and clients, in seconds.
+    own_cpu_seconds: f64,
     received_bytes: usize,
     sessions: usize,
 }
@@ -67,6 +70,7 @@ impl Cluster {
         Counters {
             time: Instant::now(),
             cpu_seconds: self.managers.iter().map(|m| process::cpu_seconds(m.pid())).collect(),
+            own_cpu_seconds: process::cpu_seconds(std::process::id()),
             received_bytes: self.agents.iter().map(|agent| agent.state().received_bytes).sum(),
             sessions: self.agents.iter().map(|agent| agent.state().sessions).sum(),
         }
@@ -86,9 +90,26 @@ impl Cluster {
             print(&format!("CPU time of the {name}"), "ms", seconds * 1000.0);
         }
 
+        let seconds = after.own_cpu_seconds - before.own_cpu_seconds;
+        print("CPU time of all nodes and clients", "ms", seconds * 1000.0);
+
         let bytes = (after.received_bytes - before.received_bytes) as f64;
         print("assignments sent per node", "KiB", bytes / 1024.0 / self.agents.len() as f64);
         print("sessions opened", "count", (after.sessions - before.sessions) as f64);
+        self.print_failures(phase);
+    }
+
+    /// Prints why sessions have failed since the last call. These lines are not metrics.
+    fn print_failures(&self, phase: &str) {
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for agent in &self.agents {
+            for reason in agent.state().failures.drain(..) {
+                *counts.entry(reason).or_default() += 1;
+            }
+        }
+        for (reason, count) in counts {
+            eprintln!("{phase}: {count} sessions or attempts failed: {reason}");
+        }
     }
 }
 

@@ -84,9 +84,12 @@ async fn measure(dir: &Path, workload: Workload) -> Result<(), String> {
     let mut cluster = Cluster::start(dir, workload);
 
     phases::register(&cluster).await?;
-    phases::deploy(&cluster).await?;
+    let evicted = phases::deploy(&cluster).await?;
     phases::idle(&cluster).await?;
     phases::replace_tasks(&cluster).await?;
     phases::stop_task(&cluster).await?;
-    phases::change_leader(&mut cluster).await
+    phases::change_leader(&mut cluster).await?;
+
+    // The other phases are still worth measuring after an eviction.
+    if evicted > 0 { Err(format!("the deployment evicted {evicted} tasks")) } else { Ok(()) }
 }

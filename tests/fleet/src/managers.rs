@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use swarm_access::managers::address_book::AddressBook;
+use swarm_access::managers::peers::CONNECTION_WINDOW;
 use swarm_api::time::UnixTime;
 use swarm_api::{Annotations, Node, NodeAvailability, NodeRole, NodeSpec, NodeStatus};
 use swarm_ca::{Caller, Connection, Credentials, Identity, Root, configure_socket, new_csr};
@@ -194,7 +195,11 @@ fn serve_cluster_port(manager: &Manager, credentials: Credentials, listener: Tcp
         }
     });
 
-    let server = Server::builder().add_routes(manager.routes());
+    // These are the daemon's settings for a connection from another manager.
+    let server = Server::builder()
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .http2_max_pending_accept_reset_streams(Some(usize::MAX))
+        .add_routes(manager.routes());
     tokio::spawn(server.serve_with_incoming(ReceiverStream::new(connections)));
 }
 

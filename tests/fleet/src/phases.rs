@@ -27,8 +27,9 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const IDLE_SECONDS: usize = 10;
 /// Number of tasks that are replaced, one at a time.
 const REPLACEMENTS: usize = 5;
-/// Time after a leader change in which a node that is too slow would be marked down.
-const EVICTION_WATCH: Duration = Duration::from_secs(12);
+/// Time after the last reconnection in which a node that is too slow would be marked down. Covers
+/// the nine seconds for which the reconnections count as congestion, and a heartbeat timeout.
+const EVICTION_WATCH: Duration = Duration::from_secs(15);
 const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Starts the agents.
@@ -42,12 +43,13 @@ pub async fn register(cluster: &Cluster) -> Result<(), String> {
     let elapsed = wait_until_connected(cluster, before.time).await?;
     cluster.workload.print_metric("all agents registered", "s", elapsed.as_secs_f64());
     wait_until_quiet(cluster).await?;
+    cluster.print_cost("registration", &before, 1).await;
     print_memory(cluster, "without tasks").await;
     Ok(())
 }
 
-/// Creates all services while the clients use the API.
-pub async fn deploy(cluster: &Cluster) -> Result<(), String> {
+/// Creates all services while the clients use the API. Returns the number of evicted tasks.
+pub async fn deploy(cluster: &Cluster) -> Result<usize, String> {
     let (client, workload) = (cluster.client(), cluster.workload);
     let before = cluster.counters();
 
@@ -61,6 +63,7 @@ pub async fn deploy(cluster: &Cluster) -> Result<(), String> {
     for number in 1..workload.services() {
         workload::create_service(client, number).await;
     }
+    workload.print_metric("all services created", "s", before.time.elapsed().as_secs_f64());
 
     let running = async {
         while count_running(cluster).await < tasks {
@@ -83,10 +86,11 @@ pub async fn deploy(cluster: &Cluster) -> Result<(), String> {
     let started_at = Instant::now();
     let listed = call!(client, list_tasks, ListTasksRequest::default()).unwrap().tasks.len();
     workload.print_latencies("listing all tasks", vec![started_at.elapsed()]);
-    if listed != workload.tasks {
-        return Err(format!("{listed} tasks exist after the deployment: some were evicted"));
-    }
-    Ok(())
+
+    // An evicted task remains as history, next to its replacement.
+    let evicted = listed.checked_sub(workload.tasks).ok_or("the list of tasks is incomplete")?;
+    workload.print_metric("tasks evicted during the deployment", "count", evicted as f64);
+    Ok(evicted)
 }
 
 /// Measures heartbeats and usage reports.

@@ -19,6 +19,8 @@ pub struct State {
     pub shared: SharedItems,
     /// Number of sessions that were opened.
     pub sessions: usize,
+    /// The reasons for which sessions or attempts have failed, until they are printed.
+    pub failures: Vec<String>,
     /// Total size of the assignments messages.
     pub received_bytes: usize,
     pub last_message: Option<Instant>,
@@ -56,6 +58,12 @@ impl LocalTask {
 }
 
 impl State {
+    /// Records the end of a session, or of an attempt to open one.
+    pub fn record_failure(&mut self, status: &tonic::Status) {
+        self.synced_at = None;
+        self.failures.push(status.message().to_owned());
+    }
+
     /// Applies a message, and returns whether it has changed a task.
     pub fn apply(&mut self, message: AssignmentsMessage) -> bool {
         let now = Instant::now();
