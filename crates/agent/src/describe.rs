@@ -10,7 +10,7 @@ use swarm_api::constraint::normalize_arch;
 use swarm_api::id::Id;
 use swarm_api::{
     Driver, EngineDescription, GenericResource, Node, NodeDescription, Platform, Plugin, Resources,
-    Task, feature_gate,
+    Task,
 };
 use swarm_engine::plugin::Registry;
 use swarm_template::Context;
@@ -130,7 +130,7 @@ impl NodeInfo {
                 ..Resources::default()
             }),
             engine: Some(EngineDescription {
-                version: env!("CARGO_PKG_VERSION").into(),
+                version: swarm_api::version::binary().into(),
                 labels: self.engine_labels.borrow().clone(),
                 plugins: plugins(&self.plugins.volume_drivers()),
             }),
@@ -153,7 +153,6 @@ impl NodeInfo {
             firewall_blocks: Vec::new(),
             shutting_down: false,
             http_proxy_error: String::new(),
-            feature_level: feature_gate::CURRENT_LEVEL,
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),
             certificate_names: self.certificate_names.clone(),

@@ -21,6 +21,7 @@ mod redact;
 pub mod schema;
 pub mod slot;
 pub mod stack;
+pub mod version;
 
 // Services and containers.
 pub mod auto_update;

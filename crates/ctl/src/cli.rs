@@ -53,7 +53,7 @@ use crate::registry_auth::{LoginFlags, LogoutFlags};
 
 /// Manage clusters of nodes, services and containers
 #[derive(Parser, Debug)]
-#[command(name = "swarmctl", version, disable_help_subcommand = true)]
+#[command(name = "swarmctl", version = swarm_api::version::binary(), disable_help_subcommand = true)]
 pub struct Cli {
     #[command(flatten)]
     target: DaemonTarget,

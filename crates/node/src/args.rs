@@ -26,7 +26,7 @@ const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/dock
 
 /// Node daemon that runs the manager and the agent in one process.
 #[derive(Debug, Parser)]
-#[command(name = "swarmd", version, about)]
+#[command(name = "swarmd", version = swarm_api::version::binary(), about)]
 pub struct Args {
     /// Configuration file in TOML format, whose keys are the names of these flags. Flags and
     /// environment variables override it (default: /etc/swarmd/config.toml, if it exists)

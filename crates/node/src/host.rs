@@ -12,6 +12,7 @@ use swarm_agent::LocalState;
 use swarm_agent::attachments::Attachments;
 use swarm_agent::disk_pressure;
 use swarm_agent::session_state::SessionState;
+use swarm_api::version::MinorVersion;
 use swarm_api::{DiskPressure, GenericResource};
 use swarm_budget::{Budgets, Pool};
 use swarm_ca::ApiTls;
@@ -112,7 +113,7 @@ pub struct Host {
 
 impl Host {
     /// Opens the state directory and restores its containers. Fails if another daemon is using the
-    /// directory.
+    /// directory, or if this version cannot use it.
     pub async fn open(
         args: Args,
         config: RunningConfig,
@@ -148,7 +149,7 @@ impl Host {
             .with_context(|| format!("failed to set permissions of {}", args.run_dir.display()))?;
 
         let dir = args.state_dir.clone();
-        let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
+        let lock = tokio::task::spawn_blocking(move || claim_state_dir(&dir)).await??;
         let engine =
             Engine::open(engine_config).await.context("failed to open the container engine")?;
 
@@ -222,6 +223,13 @@ impl Host {
             }
         });
     }
+}
+
+/// Locks the state directory, and checks that this version can use it. Blocking.
+fn claim_state_dir(dir: &Path) -> Result<File> {
+    let lock = lock_state_dir(dir)?;
+    crate::state::version::claim(dir, MinorVersion::of_binary())?;
+    Ok(lock)
 }
 
 /// Opens the log forwarder. It must be installed in the engine before any container is created or

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use swarm_api::id;
 use swarm_api::id::Id;
+use swarm_api::version::MinorVersion;
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 use swarm_spec::data_path;
@@ -19,7 +20,7 @@ use swarm_spec::data_path;
 use crate::address::{self, interface_addrs};
 use crate::args::{Args, RecoverArgs};
 use crate::state::settings::{RequestedAddresses, Settings};
-use crate::state::{CLUSTER_DIR, StateDir};
+use crate::state::{CLUSTER_DIR, StateDir, version};
 
 pub mod force;
 pub mod inspect;
@@ -68,9 +69,11 @@ pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
 /// Runs `swarmd recover`.
 pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
     let _lock = lock_state_dir(&args.state_dir)?;
+    version::check_readable(&args.state_dir, MinorVersion::of_binary())?;
 
     let local_state = StateDir::new(&args.state_dir);
     let recovered = source::read(args, &local_state, options)?;
+    MinorVersion::of_binary().check_runs_in(recovered.cluster_version())?;
 
     let settings = recovery_settings(args, &recovered)?;
     let subject = read_subject(&local_state)?;
@@ -205,6 +208,7 @@ fn install_state(
         copy_tree(&local_state.agent_dir(), &staging.agent_dir())?;
     }
 
+    version::record_cluster_version(&staging, recovered.cluster_version())?;
     staging.save_settings(settings)?;
     staging.save_identity(&identity)?;
 

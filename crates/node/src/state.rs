@@ -7,6 +7,7 @@ pub mod data_keys;
 pub mod file;
 pub mod settings;
 pub mod vault;
+pub mod version;
 
 use std::fs;
 use std::io;

@@ -13,4 +13,5 @@ pub(crate) mod state;
 pub(crate) mod subscription;
 pub(crate) mod summary;
 pub(crate) mod transaction;
+pub(crate) mod version;
 pub(crate) mod view;

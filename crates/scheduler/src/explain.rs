@@ -86,15 +86,6 @@ impl Requirements {
                     .map(|(kind, name)| format!("missing {} driver {name}", kind.to_lowercase()))
                     .collect()
             }
-            Filter::FeatureLevel => {
-                let unsupported =
-                    self.features.iter().filter(|feature| !info.node.supports(feature));
-                unsupported
-                    .map(|feature| {
-                        format!("swarmd is too old for {}: upgrade the node", feature.name)
-                    })
-                    .collect()
-            }
             Filter::Constraints => self.unmet_constraints(&info.node),
             Filter::Platform => vec![self.describe_platform_mismatch(&info.node)],
             Filter::Devices => {

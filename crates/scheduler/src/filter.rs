@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_api::constraint::Constraint;
-use swarm_api::feature_gate::{self, Feature};
 use swarm_api::gpu::MissingDevice;
 use swarm_api::{HostAccess, Node, Platform, TaskSpec, mount};
 
@@ -20,7 +19,6 @@ pub(crate) enum Filter {
     Disk,
     Resources,
     Plugin,
-    FeatureLevel,
     Constraints,
     Platform,
     Devices,
@@ -50,8 +48,6 @@ pub(crate) struct Requirements {
     pub(crate) joined_services: Vec<String>,
     /// Kind and name of the required drivers, excluding built-in drivers.
     pub(crate) drivers: Vec<(&'static str, String)>,
-    /// Features used by the spec that older nodes would ignore.
-    pub(crate) features: Vec<&'static Feature>,
     pub(crate) max_replicas: u64,
     /// Whether the tasks write to a single-writer volume. Volumes are node-local, so the limit
     /// applies per node.
@@ -81,7 +77,6 @@ impl Requirements {
                 .iter()
                 .map(normalize_platform)
                 .collect(),
-            features: feature_gate::GATES.required_to_run(spec),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
             is_exclusive_writer: mounts.iter().any(mount::is_exclusive_writer),
         }
@@ -100,9 +95,6 @@ impl Requirements {
             Filter::Resources => !info.has_free_resources(&self.reservation),
             Filter::Plugin => {
                 self.drivers.iter().any(|driver| is_driver_missing(&info.node, driver))
-            }
-            Filter::FeatureLevel => {
-                !self.features.iter().all(|feature| info.node.supports(feature))
             }
             Filter::Constraints => match &self.constraints {
                 Some(constraints) => !constraints.iter().all(|c| c.matches(&info.node)),
@@ -231,11 +223,10 @@ impl Filter {
     /// Filters that depend only on the node. Their inputs from the task spec must be part of
     /// `ranking_cache::Profile`, because services with equal profiles share the set of eligible
     /// nodes.
-    pub(crate) const NODE_FILTERS: [Filter; 7] = [
+    pub(crate) const NODE_FILTERS: [Filter; 6] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Plugin,
-        Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
         Filter::Devices,
@@ -251,12 +242,11 @@ impl Filter {
     ];
 
     /// All filters in evaluation order.
-    pub(crate) const ALL: [Filter; 12] = [
+    pub(crate) const ALL: [Filter; 11] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Resources,
         Filter::Plugin,
-        Filter::FeatureLevel,
         Filter::Constraints,
         Filter::Platform,
         Filter::Devices,
@@ -273,7 +263,6 @@ impl Filter {
             Filter::Disk => format!("not enough disk space on {nodes}"),
             Filter::Resources => format!("insufficient resources on {nodes}"),
             Filter::Plugin => format!("missing plugin on {nodes}"),
-            Filter::FeatureLevel => format!("swarmd too old on {nodes}"),
             Filter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Filter::Platform => format!("unsupported platform on {nodes}"),
             Filter::Devices => format!("missing GPU or CDI device on {nodes}"),
@@ -293,34 +282,4 @@ pub(crate) fn normalize_platform(platform: &Platform) -> (String, String) {
         other => other.to_owned(),
     };
     (platform.os.to_lowercase(), arch)
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_api::id::Id;
-
-    use super::*;
-
-    const NEW_OPTION: Feature = Feature { name: "new-option", min_level: 2 };
-
-    #[test]
-    fn node_below_the_level_of_a_required_feature_is_rejected() {
-        let spec = TaskSpec::default();
-        let mut requirements =
-            Requirements::new(Reservation::new(Id::new("s1"), &spec, &[]), &spec, &[]);
-        requirements.features.push(&NEW_OPTION);
-
-        for (level, expected) in [(1, Some(Filter::FeatureLevel)), (2, None)] {
-            let mut node = crate::fixture::node("a");
-            let description = node.description.get_or_insert_default();
-            description.platform = Some(Platform::default());
-            description.feature_level = level;
-            let cluster = crate::fixture::cluster([node]);
-
-            assert_eq!(
-                requirements.first_failed(cluster.nodes.get(Id::new("a")).unwrap()),
-                expected
-            );
-        }
-    }
 }

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swarm_api::feature_gate::Feature;
 use swarm_api::id::{ArcId, Id};
 use swarm_api::{HostAccess, Node, PlacementPreference};
 
@@ -45,7 +44,6 @@ pub(crate) struct Profile {
     pub(crate) platforms: Vec<(String, String)>,
     pub(crate) devices: Option<HostAccess>,
     pub(crate) drivers: Vec<(&'static str, String)>,
-    pub(crate) features: Vec<&'static Feature>,
     pub(crate) preferences: Vec<PlacementPreference>,
     /// Whether to prefer the most utilized node.
     pub(crate) binpack: bool,

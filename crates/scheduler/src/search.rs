@@ -76,7 +76,6 @@ impl<'g> NodeSearch<'g> {
             platforms: self.requirements.platforms.clone(),
             devices: self.requirements.devices.clone(),
             drivers: self.requirements.drivers.clone(),
-            features: self.requirements.features.clone(),
             preferences: self.preferences().to_vec(),
             binpack: self.binpack,
         }

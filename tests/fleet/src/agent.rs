@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
-use swarm_api::feature_gate::CURRENT_LEVEL;
 use swarm_api::time::{timestamp, to_std_or};
 use swarm_api::{
     EngineDescription, Machine, NodeDescription, Platform, Resources, TaskState, TunnelKey,
@@ -63,13 +62,15 @@ impl Agent {
             hostname: format!("host-{number}"),
             platform: Some(Platform { architecture: "x86_64".into(), os: "linux".into() }),
             resources: Some(resources),
-            engine: Some(EngineDescription::default()),
+            engine: Some(EngineDescription {
+                version: swarm_api::version::binary().into(),
+                ..EngineDescription::default()
+            }),
             data_path_addr: address.to_string(),
             listen_addr: format!("{address}:2377"),
             tls: Some(credentials.identity().tls_info()),
             data_path_mtu: 1500,
             tunnel_keys: vec![TunnelKey { public_key, epoch: 1 }],
-            feature_level: CURRENT_LEVEL,
             ..NodeDescription::default()
         };
         let tasks_changed = watch::Sender::new(());

@@ -20,6 +20,7 @@ pub mod patch;
 pub mod replica_read;
 pub mod request_id;
 pub mod schema;
+pub mod version_skew;
 
 /// Code generated from `proto/rpc`.
 #[allow(clippy::all, clippy::restriction, missing_docs, rustdoc::all, reason = "generated code")]

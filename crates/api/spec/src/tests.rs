@@ -1,5 +1,5 @@
-//! Tests that every field of a service spec is classified in `service_fields.txt`, and that feature
-//! gates and redaction agree with that file. The fields come from the protobuf descriptors.
+//! Tests that every field of a service spec is classified in `service_fields.txt`, and that
+//! redaction agrees with that file. The fields come from the protobuf descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FieldDescriptorProto};
-use swarm_api::feature_gate::{CURRENT_LEVEL, GATES};
-use swarm_api::{Service, ServiceSpec};
+use swarm_api::ServiceSpec;
 
 use crate::volume_credentials::redacted_spec;
 
@@ -16,7 +15,6 @@ const SAMPLE_TEXT: &[u8] = b"https://user:password@example.com";
 
 /// A line of `service_fields.txt`.
 struct Class {
-    level: u32,
     is_redacted: bool,
     map_key: &'static str,
 }
@@ -29,11 +27,10 @@ fn classes() -> BTreeMap<&'static str, Class> {
         }
 
         let columns: Vec<_> = line.split_whitespace().collect();
-        let [name, level, visibility @ ("public" | "redacted"), ..] = columns[..] else {
+        let [name, _, visibility @ ("public" | "redacted"), ..] = columns[..] else {
             panic!("invalid line in service_fields.txt: {line}");
         };
         let class = Class {
-            level: level.parse().unwrap(),
             is_redacted: visibility == "redacted",
             map_key: columns.get(3).copied().unwrap_or("key"),
         };
@@ -75,10 +72,6 @@ impl Field {
             Type::Double => tagged(number, WireType::SixtyFourBit, &1_f64.to_le_bytes()),
             _ => tagged(number, WireType::Varint, &[1]),
         }
-    }
-
-    fn is_in_task(&self) -> bool {
-        self.parents.first().is_some_and(|parent| parent.name() == "task")
     }
 }
 
@@ -172,28 +165,5 @@ fn exactly_the_listed_fields_are_redacted() {
             class.is_redacted,
             "`redact_service` in volume_credentials.rs and service_fields.txt disagree on {name}"
         );
-    }
-}
-
-#[test]
-fn fields_of_later_levels_have_a_gate() {
-    let classes = classes();
-    for field in fields() {
-        let name = field.name.as_str();
-        let Some(class) = classes.get(name) else { continue };
-
-        let spec = field.sample_spec(class.map_key);
-        let features = if field.is_in_task() {
-            GATES.required_to_run(&spec.task.unwrap())
-        } else {
-            GATES.required_to_store(&Service { spec: Some(spec), ..Service::default() })
-        };
-        let gated_level = features.iter().map(|feature| feature.min_level).max().unwrap_or(1);
-
-        assert!(
-            gated_level >= class.level,
-            "add {name} to GATES in crates/api/src/feature_gate.rs"
-        );
-        assert!(class.level <= CURRENT_LEVEL, "the level of {name} exceeds CURRENT_LEVEL");
     }
 }

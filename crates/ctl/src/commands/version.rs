@@ -5,6 +5,7 @@ use std::env::consts::{ARCH, OS};
 use anyhow::Result;
 use clap::Args;
 use swarm_api::constraint::normalize_arch;
+use swarm_api::version;
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::Version;
 
@@ -13,8 +14,6 @@ use crate::client::target::DaemonTarget;
 use crate::output;
 use crate::output::record::Record;
 use crate::view::inspect::FormatFlags;
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Args, Debug)]
 pub struct VersionFlags {
@@ -27,7 +26,7 @@ impl VersionFlags {
     /// unreachable.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         let Some(format) = self.format.parse()? else {
-            output::line(format_args!("swarmctl {VERSION}"))?;
+            output::line(format_args!("swarmctl {}", version::binary()))?;
             match daemon_version(target).await {
                 Ok(version) => output::line(format_args!("swarmd   {version}"))?,
                 Err(error) => output::diagnostic(format_args!("swarmd   unknown: {error:#}")),
@@ -56,7 +55,7 @@ async fn server_version(target: &DaemonTarget) -> Result<Document<Version>> {
 fn version_json(server: Option<Document<Version>>) -> Record {
     let client = Record::new()
         .set("Platform", Record::new().set("Name", "swarmctl"))
-        .set("Version", VERSION)
+        .set("Version", version::binary())
         // The client always uses the daemon's API version.
         .set("ApiVersion", server.as_ref().map_or("", |server| &server.api_version))
         .set("Os", OS)
@@ -80,7 +79,7 @@ mod tests {
         let server = json!({"Version": "28", "ApiVersion": "1.51", "Os": "linux"});
         assert_eq!(
             template.render(&version_json(serde_json::from_value(server).unwrap())).unwrap(),
-            format!("{VERSION} 1.51 28 linux")
+            format!("{} 1.51 28 linux", version::binary())
         );
         let template =
             Template::parse("{{if .Server}}a{{else}}none{{end}}", DataKind::Object).unwrap();

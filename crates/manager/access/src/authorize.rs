@@ -7,6 +7,7 @@
 //! `control`.
 
 use swarm_api::id::{Id, IdBuf};
+use swarm_api::version::MinorVersion;
 use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
@@ -98,12 +99,12 @@ impl Authorizer {
         }
     }
 
-    /// Returns a description of the node's version if the node does not support all of this
-    /// manager's features.
+    /// Returns a description of the node's version if its minor version is older than this
+    /// manager's.
     pub fn older_release(&self, node_id: &Id<Node>) -> Option<String> {
         let view = self.store.view();
         view.get::<Node>(node_id)
-            .filter(|node| !node.supports_all_features())
+            .filter(|node| node.minor_version().is_some_and(|v| v < MinorVersion::of_binary()))
             .map(Node::describe_version)
     }
 }

@@ -11,10 +11,11 @@ use swarm_access::managers::replica_read::ReplicaRead;
 use swarm_access::object_id;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
+use swarm_api::version::MinorVersion;
 use swarm_api::{ApiClient, Cluster, ManagerStatus, Node, id};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
-use swarm_rpc::request_id;
+use swarm_rpc::{request_id, version_skew};
 use tonic::{Request, Status};
 
 use crate::Sops;
@@ -42,6 +43,8 @@ pub struct ControlContext {
     pub(crate) pinned_views: PinnedViews,
     /// The RPC name and request ID. `None` if the client sent no ID.
     pub(crate) idempotency_key: Option<String>,
+    /// Version of the calling program. `None` for controllers and third-party clients.
+    pub(crate) caller_version: Option<MinorVersion>,
     /// Set if this manager is a follower serving the read from its local replica.
     replica_read: Option<ReplicaRead>,
 }
@@ -61,6 +64,7 @@ impl ControlContext {
             statuses: StatusCache::default(),
             pinned_views: PinnedViews::default(),
             idempotency_key: None,
+            caller_version: None,
             replica_read: None,
         }
     }
@@ -83,7 +87,9 @@ impl ControlContext {
             retry_key = Some(format!("{client_id}/{rpc_name}/{id}"));
         }
 
-        let mut context = Self { idempotency_key, replica_read, client, user, ..self.clone() };
+        let caller_version = version_skew::caller_version(request.metadata());
+        let mut context =
+            Self { idempotency_key, caller_version, replica_read, client, user, ..self.clone() };
         context.write_checks.admission = self.admission().for_request(retry_key);
         Ok(context)
     }
@@ -98,6 +104,7 @@ impl ControlContext {
             client: self.client.clone(),
             user: self.user.clone(),
             sops: self.sops.clone(),
+            caller_version: self.caller_version,
             write_checks,
             ..Self::new(Store::from_view(view), Managers::Standalone, self.clock.clone())
         }

@@ -97,9 +97,6 @@ pub async fn update(
                 check_removal(&members, &id, &desired_workers(tx.view()))?;
                 check_not_last_manager(tx.view(), &id)?;
             }
-            if !is_manager && spec.desired_role() == NodeRole::Manager {
-                check_promotable(&node)?;
-            }
 
             let mut spec = spec.clone();
             apply_recovery_confirmation(&node, &mut spec)?;
@@ -156,20 +153,6 @@ async fn check_accepts_connections(context: &ControlContext, node: &Node) -> Res
         check_candidate(context.credentials.as_ref(), node).await?;
     }
     Ok(())
-}
-
-/// Rejects promotion of a node running an older release, which would drop unknown fields as a
-/// manager.
-fn check_promotable(node: &Node) -> Result<(), ApiError> {
-    if node.supports_all_features() {
-        Ok(())
-    } else {
-        Err(ApiError::Conflict(format!(
-            "node {}, which is older than this manager's release: upgrade the node before \
-             promoting it",
-            node.describe_version()
-        )))
-    }
 }
 
 /// Rejects demotion of the last manager. It counts desired roles, because actual roles change

@@ -411,7 +411,6 @@ fn check_service(
     view: &View,
     service: &mut Service,
 ) -> Result<(), ApiError> {
-    check_feature_level(view, service)?;
     check_host_access(view, service)?;
 
     for check in context.write_checks.iter() {
@@ -435,11 +434,6 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     Err(ApiError::Invalid(format!(
         "service {name}: {requested}: not allowed in this cluster (see 'update --allow-privileged')"
     )))
-}
-
-/// Rejects fields that managers running an older release would drop.
-fn check_feature_level(view: &View, service: &Service) -> Result<(), ApiError> {
-    crate::feature_level::require_support(view, &feature_gate::GATES.required_to_store(service))
 }
 
 /// Removes a service. The reconciler then removes its tasks.

@@ -16,7 +16,6 @@ mod attachments;
 mod container_attachments;
 mod containment;
 mod credentials;
-mod feature_gates;
 mod image_access;
 mod networks;
 mod nodes;

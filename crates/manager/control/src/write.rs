@@ -82,6 +82,9 @@ impl ControlContext {
 
         // From here on, nothing can change the writes, so what is authorized is what is committed.
         let tx = &*tx;
+        if let Some(version) = self.caller_version {
+            tx.check_known_to(version)?;
+        }
         object_size::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         policy::check(self.client.as_ref(), tx)?;

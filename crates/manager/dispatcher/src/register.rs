@@ -22,8 +22,8 @@ use super::validate_node::AddressConflict;
 const NO_MESSAGE: &str = "";
 
 /// Stores the node's description and marks it ready. Skips the write if unchanged, so reconnecting
-/// to a new leader causes no commits. A node with an address conflict is marked down and receives
-/// an error.
+/// to a new leader causes no commits. A node with an address conflict or an unsupported version is
+/// marked down and receives an error.
 pub(super) async fn register(
     shared: &Shared,
     session: &Session,
@@ -49,6 +49,17 @@ pub(super) async fn register(
             )?;
         }
 
+        // This is part of the transaction, so that an old daemon cannot register just after a
+        // finalization has checked the nodes.
+        if let Some(description) = description
+            && let Some(cluster) = tx.view().cluster()
+        {
+            let reported = description.engine.as_ref().map_or("", |engine| &engine.version);
+            if let Err(error) = cluster.check_node_version(reported) {
+                return reject_registration(tx, &node, error.to_string(), now);
+            }
+        }
+
         // Two nodes of a site must not have the same address. In a conflict, one of them is marked down.
         // Without a description, the stored addresses come into use again, so they are checked.
         let conflict = description.or(node.description.as_ref()).and_then(|description| {
@@ -60,13 +71,7 @@ pub(super) async fn register(
         };
 
         if !owns_address(shared, session, &node, &conflict) {
-            let reason = conflict.rejection_message();
-            let mut rejected = node.clone();
-            set_state(&mut rejected, NodeState::NodeDown, &reason, now);
-            if rejected != node {
-                tx.update(rejected)?;
-            }
-            return Ok(Registration::Rejected(reason));
+            return reject_registration(tx, &node, conflict.rejection_message(), now);
         }
 
         if let Some(mut other) = tx.view().get::<Node>(&conflict.node_id).cloned() {
@@ -99,10 +104,25 @@ pub(super) async fn register(
     Ok(())
 }
 
+/// Marks `node` as down, with `reason` as its status message.
+fn reject_registration(
+    tx: &mut Transaction,
+    node: &Node,
+    reason: String,
+    now: UnixTime,
+) -> Result<Registration, ApiError> {
+    let mut rejected = node.clone();
+    set_state(&mut rejected, NodeState::NodeDown, &reason, now);
+    if rejected != *node {
+        tx.update(rejected)?;
+    }
+    Ok(Registration::Rejected(reason))
+}
+
 /// Outcome of a registration.
 enum Registration {
     Accepted,
-    /// Another node owns one of the addresses.
+    /// Another node owns one of the addresses, or the version of the daemon is not supported.
     Rejected(String),
     /// Accepted after evicting the given node, which had wrongly claimed one of the addresses.
     Replaced(IdBuf<Node>),
@@ -459,6 +479,7 @@ pub(super) fn session_message(
         log_export: spec.and_then(|spec| spec.log_export.clone()),
         remote_access: remote_access.filter(|_| node.role() == NodeRole::Manager),
         trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),
+        cluster_version: cluster.map(|c| c.cluster_version.clone()).unwrap_or_default(),
     })
 }
 

@@ -94,6 +94,9 @@ impl NodeCa {
                 let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
                 let role = role_for_token(cluster, &token, &node_id, now)
                     .ok_or_else(|| self.reject_token(now))?;
+                cluster
+                    .check_node_version(&request.version)
+                    .map_err(|error| ApiError::Conflict(error.to_string()))?;
 
                 // An earlier attempt has created the node, and its role may have changed since.
                 if view.get::<Node>(&node_id).is_some() {

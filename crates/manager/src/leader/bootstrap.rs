@@ -9,6 +9,7 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::time::to_proto;
+use swarm_api::version::MinorVersion;
 use swarm_api::*;
 use swarm_ca::{JoinToken, RecoveryKey, Root};
 use swarm_controller::clock::Clock;
@@ -124,6 +125,7 @@ fn new_cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
 
     Ok(Cluster {
         id: seed.cluster_id.clone(),
+        cluster_version: MinorVersion::of_binary().to_string(),
         spec: Some(spec),
         root_ca: Some(root_ca),
         keys: Some(keys),

@@ -367,7 +367,7 @@ mod tests {
         };
         let manager = Node { id: "n1".into(), role: NodeRole::Manager.into(), ..Node::default() };
         let demoted = Node { id: "demoted".into(), was_manager: true, ..Node::default() };
-        let engine = EngineDescription { version: "0.9".into(), ..Default::default() };
+        let engine = EngineDescription { version: "0.0.9".into(), ..Default::default() };
         let description = NodeDescription {
             hostname: "m2".into(),
             platform: Some(Platform::default()),
@@ -414,7 +414,7 @@ mod tests {
         let authorizer = authorizer().await;
         let unknown = Status::unimplemented("unknown method").into_http::<Body>();
         let status = version_skew_error(&authorizer, Id::new("old"), &unknown).unwrap();
-        assert!(status.message().contains("m2 (old) runs swarmd 0.9"), "{status}");
+        assert!(status.message().contains("m2 (old) runs swarmd 0.0.9"), "{status}");
         assert!(
             version_skew_error(&authorizer, Id::new("n1"), &unknown).is_none(),
             "error should not be attributed to the version"

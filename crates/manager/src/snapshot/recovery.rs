@@ -13,6 +13,7 @@ use std::time::SystemTime;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_api::version::MinorVersion;
 use swarm_api::*;
 use swarm_ca::{CaError, Identity, RecoveryKey, new_csr};
 use swarm_raft_store::{
@@ -119,6 +120,11 @@ impl RecoveredState {
     /// Returns the Raft index of the last entry.
     pub fn last_index(&self) -> u64 {
         self.view.version()
+    }
+
+    /// Returns the cluster version at the time of the last entry.
+    pub fn cluster_version(&self) -> MinorVersion {
+        self.view.cluster().map_or(MinorVersion::FIRST, swarm_api::Cluster::active_version)
     }
 
     /// Returns the cluster ID.

@@ -46,7 +46,7 @@ pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<S
 
     Ok(SystemInfo {
         id,
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: swarm_api::version::binary().into(),
         log_driver: args.log_driver.clone(),
         is_experimental: args.experimental,
         kernel: kernel.release().to_string_lossy().into_owned(),

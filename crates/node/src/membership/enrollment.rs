@@ -66,6 +66,7 @@ pub async fn enroll(
         token: token.to_string(),
         availability: NodeAvailability::try_from(request.availability).unwrap_or_default().into(),
         hostname: host.args.node_name(),
+        version: swarm_api::version::binary().into(),
     };
 
     let deadline = Instant::now() + LEADER_TIMEOUT;

@@ -269,7 +269,7 @@ impl Member {
     }
 
     /// Publishes the manager addresses and spawns the tasks that apply session updates, check
-    /// addresses, renew the certificate and store the time.
+    /// addresses, renew the certificate, and store the cluster version and the time.
     async fn spawn_background_tasks(&self) {
         self.inner.managers.publish_addresses().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
@@ -311,6 +311,12 @@ impl Member {
             let renewing = inner.certificate_renewer.run(inner.managers.watch_addresses());
             inner.cancel.run_until_cancelled(renewing).await;
         });
+
+        self.tracker.spawn(crate::state::version::follow_cluster_version(
+            self.inner.host.state_dir.clone(),
+            self.inner.agent.session(),
+            self.inner.cancel.clone(),
+        ));
 
         let state_dir = self.inner.host.state_dir.clone();
         self.tracker.spawn(clock::store_checkpoints(state_dir, self.inner.cancel.clone()));

@@ -134,7 +134,7 @@ pub fn add_node(files: &mut Files, sources: &Sources, scrubber: &Scrubber) {
 
 /// Lists the version and the settings in effect.
 fn configuration(sources: &Sources) -> String {
-    let mut text = format!("# swarmd {}\n", env!("CARGO_PKG_VERSION"));
+    let mut text = format!("# swarmd {}\n", swarm_api::version::binary());
     for (key, values) in &sources.settings {
         for value in values {
             text += &format!("{key}: {}\n", redact_setting(key, value));
@@ -165,6 +165,7 @@ fn cluster(cluster: &Cluster) -> Cluster {
         default_addr_pool: cluster.default_addr_pool.clone(),
         subnet_size: cluster.subnet_size,
         data_path_port: cluster.data_path_port,
+        cluster_version: cluster.cluster_version.clone(),
         ..Cluster::default()
     }
 }

@@ -18,10 +18,12 @@ use prost::Message;
 use swarm_api::RaftMember;
 use swarm_api::id::IdBuf;
 use swarm_api::time::UnixTime;
+use swarm_api::version::VersionError;
 
 use crate::member::Member;
 use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, encode_chunks, item_count};
 use crate::raft::wire::SnapshotEnd;
+use crate::tables::version::check_readable;
 use crate::tables::view::View;
 
 const MAGIC: &[u8; 8] = b"swsave\x001";
@@ -72,6 +74,9 @@ pub enum ArchiveError {
     /// The archive is corrupted and cannot be used.
     #[error("snapshot is corrupted: {0}")]
     Corrupted(&'static str),
+    /// The archive is intact, but needs a newer binary.
+    #[error(transparent)]
+    Version(#[from] VersionError),
     /// Reading or writing the file failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -87,6 +92,9 @@ struct MetaFrame {
     saved_at_ns: i64,
     #[prost(message, repeated, tag = "4")]
     members: Vec<RaftMember>,
+    /// See `Cluster.cluster_version`.
+    #[prost(string, tag = "5")]
+    cluster_version: String,
 }
 
 /// Returns a short identifier for an archive key that does not reveal the key.
@@ -127,6 +135,7 @@ pub fn write_archive(
         term: meta.term,
         saved_at_ns: meta.saved_at.as_nanos(),
         members: members.collect(),
+        cluster_version: view.0.recorded_version(),
     };
     emit(&cipher.seal(META_FRAME, meta_frame.encode_to_vec())?)?;
 
@@ -152,6 +161,7 @@ pub fn read_archive(
         return Err(MALFORMED);
     }
     let meta_frame = MetaFrame::decode(&*meta_bytes).map_err(|_| MALFORMED)?;
+    check_readable(&meta_frame.cluster_version)?;
 
     let mut decoder = SnapshotDecoder::default();
     let end = loop {
@@ -167,7 +177,7 @@ pub fn read_archive(
     }
 
     let state = decoder.finish(meta_frame.index, end).map_err(|_| MALFORMED)?;
-    let MetaFrame { index, term, saved_at_ns, members } = meta_frame;
+    let MetaFrame { index, term, saved_at_ns, members, .. } = meta_frame;
     let members = members
         .into_iter()
         .map(|m| Member { raft_id: m.raft_id, node_id: IdBuf::new(m.node_id), addr: m.addr })

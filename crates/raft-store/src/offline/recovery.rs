@@ -28,6 +28,7 @@ use crate::raft::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote
 use crate::tables::apply::apply;
 use crate::tables::state::State;
 use crate::tables::transaction::Transaction;
+use crate::tables::version::{check_command, unsupported};
 use crate::tables::view::View;
 
 /// State recovered from a stopped replica: its snapshot with all log entries applied. This includes
@@ -137,6 +138,7 @@ impl Replay {
                     let message = format!("log entry {index}: {error}");
                     std::io::Error::new(std::io::ErrorKind::InvalidData, message)
                 })?;
+                check_command(&command).map_err(unsupported)?;
                 match apply(&self.state, command, index) {
                     Ok(applied) => self.state = State::clone(&applied.state),
                     // A rejected command is a no-op, as it was on the leader.

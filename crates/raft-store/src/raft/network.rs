@@ -239,7 +239,7 @@ fn send_frames(
     meta: &SnapshotMeta,
     snapshot: &StateSnapshot,
 ) {
-    let header = Some(SnapshotHeader::new(meta, snapshot.0.version));
+    let header = Some(SnapshotHeader::new(meta, &snapshot.0));
     let begin = Some(SnapshotBegin { target, vote: Some(vote.into()), header });
     let first = SnapshotFrame { begin, ..SnapshotFrame::default() };
     let end = Some(SnapshotEnd { item_count: item_count(&snapshot.0) });

@@ -25,6 +25,7 @@ use crate::disk::seal::{RecordError, Sealer};
 use crate::tables::object;
 use crate::tables::object::KIND_COUNT;
 use crate::tables::state::State;
+use crate::tables::version::{check_readable, unsupported};
 use swarm_api::{Kind, Object};
 
 /// Maximum size of a snapshot chunk in bytes.
@@ -290,7 +291,7 @@ impl SnapshotFile {
             write_frame(&mut *file, kind, &record)
         };
 
-        write_next_frame(HEADER_FRAME, &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
+        write_next_frame(HEADER_FRAME, &SnapshotHeader::new(meta, state).encode_to_vec())?;
         for chunk in encode_chunks(state) {
             write_next_frame(DATA_FRAME, &chunk)?;
         }
@@ -313,6 +314,7 @@ impl SnapshotFile {
             return Err(malformed());
         };
         let header = SnapshotHeader::decode(&*header).map_err(|_| malformed())?;
+        check_readable(&header.cluster_version).map_err(unsupported)?;
         let version = header.version;
         let meta = header.into_meta().map_err(|_| malformed())?;
 

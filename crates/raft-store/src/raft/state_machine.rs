@@ -18,6 +18,7 @@ use crate::tables::change::Commit;
 use crate::tables::decode::decode_command;
 use crate::tables::state::State;
 use crate::tables::subscription::Publisher;
+use crate::tables::version::{check_command, unsupported};
 
 /// Commands of at least this size in bytes take long enough to apply that they delay heartbeats.
 const LARGE_COMMAND_BYTES: usize = 32 << 10;
@@ -92,6 +93,7 @@ impl StateMachine {
                     let message = format!("log entry {index}: {error}");
                     io::Error::new(io::ErrorKind::InvalidData, message)
                 })?;
+                check_command(&command).map_err(unsupported)?;
                 apply(&self.state, command, index)
             }
         };

@@ -20,6 +20,7 @@ use super::reversion::Progress;
 use super::{
     Command, Entry, LogId, Membership, NodeAddress, SnapshotMeta, StoredMembership, Types, Vote,
 };
+use crate::tables::state::State;
 
 /// Error for a message that is corrupted or was sent by an incompatible version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -323,6 +324,9 @@ pub(crate) struct SnapshotHeader {
     /// Version of the tables.
     #[prost(uint64, tag = "4")]
     pub(crate) version: u64,
+    /// See `Cluster.cluster_version`. A reader checks it before it decodes anything else.
+    #[prost(string, tag = "5")]
+    pub(crate) cluster_version: String,
 }
 
 /// Frame of a snapshot stream: one begin frame, followed by data frames and one end frame.
@@ -483,12 +487,13 @@ impl EntryRecord {
 }
 
 impl SnapshotHeader {
-    pub(crate) fn new(meta: &SnapshotMeta, version: u64) -> Self {
+    pub(crate) fn new(meta: &SnapshotMeta, state: &State) -> Self {
         Self {
             last_log_id: meta.last_log_id.as_ref().map(LogIdRecord::from),
             membership_log_id: meta.last_membership.log_id().as_ref().map(LogIdRecord::from),
             membership: Some(meta.last_membership.membership().into()),
-            version,
+            version: state.version,
+            cluster_version: state.recorded_version(),
         }
     }
 

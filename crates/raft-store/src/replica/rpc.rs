@@ -11,7 +11,7 @@ use swarm_api::id::Id;
 use tokio_stream::StreamExt;
 
 use super::{Replica, fatal_error};
-use crate::error::StoreError;
+use crate::error::{StoreError, report_fatal};
 use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
 use crate::raft::log::divergence::Divergence;
 use crate::raft::snapshot::SnapshotDecoder;
@@ -23,6 +23,7 @@ use crate::raft::wire::{
     WireVoteResponse,
 };
 use crate::raft::{Snapshot, Types, Vote};
+use crate::tables::version::check_readable;
 use crate::transport::{ChunkStream, RaftRpc};
 
 /// Lower bound in bytes for the estimated size of an incoming snapshot.
@@ -217,6 +218,11 @@ impl Replica {
         }
 
         let header = begin.header.ok_or(WireError("snapshot"))?;
+        if let Err(error) = check_readable(&header.cluster_version) {
+            // This replica can never catch up, so the daemon must stop and name the version.
+            report_fatal(&self.0.fatal_error, &error);
+            return Err(fatal_error(error));
+        }
         let version = header.version;
         let meta = header.into_meta()?;
 

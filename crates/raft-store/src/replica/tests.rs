@@ -21,6 +21,7 @@ mod group;
 mod idle;
 mod limits;
 mod memory_disk;
+mod newer_version;
 mod power;
 mod recovery;
 mod reverted;

@@ -7,15 +7,21 @@ use std::sync::Arc;
 
 use prost::Message;
 use rustc_hash::FxHashMap;
+use swarm_api::feature_gate;
+#[cfg(not(test))]
+use swarm_api::feature_gate::GATES;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_api::version::MinorVersion;
 use swarm_api::{Kind, Meta, Object, Version};
 
 use super::key;
 use super::key::Key;
 use super::object;
 use super::state::State;
+#[cfg(test)]
+use super::version::tests::GATES;
 use crate::error::StoreError;
 use crate::tables::view::View;
 
@@ -71,7 +77,7 @@ impl Transaction {
         // If this transaction removed an object with the same ID, the undo record still has that
         // object's version. Reset it, so that `update` rejects a copy of the removed object.
         let old = None;
-        let position = self.put(object, old);
+        let position = self.put(object, old)?;
         self.undo_log[position].base_version = 0;
         Ok(())
     }
@@ -97,7 +103,7 @@ impl Transaction {
             return Err(already_exists::<T>(name));
         }
 
-        self.put(object, Some(&old));
+        self.put(object, Some(&old))?;
         Ok(())
     }
 
@@ -134,6 +140,18 @@ impl Transaction {
         })
     }
 
+    /// Fails if the transaction removes a gated field from an object, although the version `client`
+    /// does not know the field and therefore cannot have meant to.
+    pub fn check_known_to(&self, client: MinorVersion) -> Result<(), StoreError> {
+        for record in &self.undo_log {
+            if let (Some(before), Some(after)) = (&record.before, &record.after) {
+                feature_gate::check_retained(GATES, before, after, client)
+                    .map_err(|dropped| StoreError::Rejected(dropped.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+
     fn require_existing<T: Stored>(&self, id: &Id<T>) -> Result<&Arc<Object>, StoreError> {
         self.working
             .0
@@ -147,8 +165,9 @@ impl Transaction {
         Some(self.undo_log[*index].base_version)
     }
 
-    /// Replaces `old` with `object` and returns the position of its undo record.
-    fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> usize {
+    /// Replaces `old` with `object` and returns the position of its undo record. Fails if
+    /// `object` uses a closed feature gate.
+    fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> Result<usize, StoreError> {
         let id = Key::from(object.id());
         let mut meta = self.meta;
 
@@ -160,9 +179,13 @@ impl Transaction {
         }
         *object.meta_mut() = Some(meta);
 
-        let object = self.working.0.share_spec(object.into_object(), old);
+        let object = object.into_object();
+        feature_gate::check(GATES, &object, || self.working.0.cluster_version())
+            .map_err(|closed| StoreError::Rejected(closed.to_string()))?;
+
+        let object = self.working.0.share_spec(object, old);
         let before = self.state_mut().put(Arc::clone(&object));
-        self.record_undo((T::KIND, id), before, Some(object))
+        Ok(self.record_undo((T::KIND, id), before, Some(object)))
     }
 
     /// Records a write, creating the undo record on the first write to an object. Returns its

@@ -15,7 +15,7 @@ use super::summary::TaskSummary;
 use crate::error::ResolveError;
 
 /// Name of the singleton cluster object.
-const CLUSTER_NAME: &str = "default";
+pub(super) const CLUSTER_NAME: &str = "default";
 
 /// All objects at a single version.
 #[derive(Clone, Default)]

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::codec::{Codec, Outgoing, decode};
 use crate::decoded_size::check_response;
+use crate::version_skew;
 
 /// A connection that can carry gRPC calls, such as tonic's `Channel`.
 pub trait Transport:
@@ -35,7 +36,7 @@ pub async fn unary<R: Message + Default>(
     path: &'static str,
     request: Request<impl Message + 'static>,
 ) -> Result<Response<R>, Status> {
-    decode_response(raw_unary(grpc, path, request.map(Outgoing::new)).await?)
+    decode_response(raw_unary(grpc, path, identified(request).map(Outgoing::new)).await?)
 }
 
 async fn raw_unary(
@@ -56,7 +57,7 @@ pub async fn server_streaming<R: Message + Default + 'static>(
     request: Request<impl Message + 'static>,
 ) -> Result<Response<Streaming<R>>, Status> {
     wait_until_ready(grpc).await?;
-    let request = request.map(Outgoing::new);
+    let request = identified(request).map(Outgoing::new);
     grpc.server_streaming(request, PathAndQuery::from_static(path), Codec::typed()).await
 }
 
@@ -66,7 +67,7 @@ pub async fn client_streaming<R: Message + Default>(
     request: Request<impl Stream<Item: Message + 'static> + Send + 'static>,
 ) -> Result<Response<R>, Status> {
     wait_until_ready(grpc).await?;
-    let request = request.map(OutgoingStream::new);
+    let request = identified(request).map(OutgoingStream::new);
     let path = PathAndQuery::from_static(path);
     decode_response(grpc.client_streaming(request, path, Codec::raw()).await?)
 }
@@ -77,8 +78,13 @@ pub async fn streaming<R: Message + Default + 'static>(
     request: Request<impl Stream<Item: Message + 'static> + Send + 'static>,
 ) -> Result<Response<Streaming<R>>, Status> {
     wait_until_ready(grpc).await?;
-    let request = request.map(OutgoingStream::new);
+    let request = identified(request).map(OutgoingStream::new);
     grpc.streaming(request, PathAndQuery::from_static(path), Codec::typed()).await
+}
+
+fn identified<T>(mut request: Request<T>) -> Request<T> {
+    version_skew::identify(request.metadata_mut());
+    request
 }
 
 async fn wait_until_ready(grpc: &mut Grpc<impl Transport>) -> Result<(), Status> {

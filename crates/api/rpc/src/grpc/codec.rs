@@ -5,6 +5,8 @@ use prost::bytes::{Buf, Bytes};
 use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+use crate::version_skew;
+
 /// A message of any type that is about to be sent.
 pub struct Outgoing(Box<dyn Encode>);
 
@@ -32,6 +34,17 @@ pub fn decode<M: Message + Default>(data: Bytes) -> Result<M, Status> {
     }
 }
 
+/// Like [`decode`], but fails if the message has unknown fields. The sender uses the same encoder,
+/// so only dropped fields make the message shorter.
+pub fn decode_strictly<M: Message + Default>(data: Bytes) -> Result<M, Status> {
+    let length = data.len();
+    let message: M = decode(data)?;
+    if message.encoded_len() < length {
+        return Err(version_skew::unknown_fields_error());
+    }
+    Ok(message)
+}
+
 /// Sends [`Outgoing`] messages and receives values of type `T`.
 pub struct Codec<T> {
     decode: fn(Bytes) -> Result<T, Status>,
@@ -48,6 +61,11 @@ impl<M: Message + Default> Codec<M> {
     /// Returns a codec that decodes each received message.
     pub fn typed() -> Self {
         Self { decode }
+    }
+
+    /// Like [`Self::typed`], but uses [`decode_strictly`].
+    pub fn strict() -> Self {
+        Self { decode: decode_strictly }
     }
 }
 

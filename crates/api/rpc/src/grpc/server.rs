@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use prost::Message;
+use swarm_api::version::MinorVersion;
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::codegen::{BoxFuture, BoxStream, Bytes, http};
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::codec::{Codec, Outgoing, decode};
+use super::codec::{Codec, Outgoing, decode, decode_strictly};
+use crate::version_skew::{self, UnknownFields};
 
 pub type HttpRequest = http::Request<tonic::body::Body>;
 pub type HttpResponse = http::Response<tonic::body::Body>;
@@ -86,10 +88,33 @@ pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
 
 /// Responds with `Unimplemented`.
 pub fn unknown_method() -> HttpFuture {
-    Box::pin(async { Ok(Status::unimplemented("").into_http()) })
+    let version = swarm_api::version::binary();
+    respond_with(Status::unimplemented(format!("swarmd {version} does not support this request")))
 }
 
-fn serve_message(limits: Limits, request: HttpRequest, handler: Handler<Bytes>) -> HttpFuture {
+/// Checks the version of the caller. See [`version_skew`].
+fn check_caller(request: &HttpRequest) -> Result<UnknownFields, Status> {
+    let header = request.headers().get(version_skew::HEADER);
+    let Some(caller) = header.and_then(|value| value.to_str().ok()?.parse().ok()) else {
+        return Ok(UnknownFields::Ignore);
+    };
+    version_skew::check(MinorVersion::of_binary(), caller, request.uri().path())
+}
+
+fn respond_with(status: Status) -> HttpFuture {
+    Box::pin(async { Ok(status.into_http()) })
+}
+
+fn serve_message(limits: Limits, mut request: HttpRequest, handler: Handler<Bytes>) -> HttpFuture {
+    match check_caller(&request) {
+        Ok(UnknownFields::Ignore) => {}
+        // Only `decode_request` knows the type of the message.
+        Ok(UnknownFields::Reject) => {
+            request.extensions_mut().insert(UnknownFields::Reject);
+        }
+        Err(status) => return respond_with(status),
+    }
+
     let grpc = Grpc::new(Codec::raw());
     let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
     Box::pin(async move { Ok(grpc.server_streaming(handler, request).await) })
@@ -100,14 +125,22 @@ fn serve_stream<M: Message + Default + 'static>(
     request: HttpRequest,
     handler: Handler<Streaming<M>>,
 ) -> HttpFuture {
-    let grpc = Grpc::new(Codec::<M>::typed());
+    let codec = match check_caller(&request) {
+        Ok(UnknownFields::Ignore) => Codec::<M>::typed(),
+        Ok(UnknownFields::Reject) => Codec::<M>::strict(),
+        Err(status) => return respond_with(status),
+    };
+
+    let grpc = Grpc::new(codec);
     let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
     Box::pin(async move { Ok(grpc.streaming(handler, request).await) })
 }
 
 fn decode_request<M: Message + Default>(request: Request<Bytes>) -> Result<Request<M>, Status> {
     let (metadata, extensions, data) = request.into_parts();
-    Ok(Request::from_parts(metadata, extensions, decode(data)?))
+    let is_strict = extensions.get::<UnknownFields>() == Some(&UnknownFields::Reject);
+    let message = if is_strict { decode_strictly(data)? } else { decode(data)? };
+    Ok(Request::from_parts(metadata, extensions, message))
 }
 
 fn reply_once(response: BoxFuture<Response<impl Message + 'static>, Status>) -> Reply {

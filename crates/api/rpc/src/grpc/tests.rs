@@ -1,6 +1,9 @@
 //! Calls a generated server in memory.
 
+use std::sync::Arc;
+
 use prost::Message;
+use swarm_api::version::MinorVersion;
 use tonic::client::Grpc;
 use tonic::{Code, Request, Response, Status};
 
@@ -84,4 +87,39 @@ async fn reports_errors_as_statuses() {
     assert_eq!(error_code(path, 7_u64).await, Code::Internal);
 
     assert_eq!(error_code("/swarm.v1.ManagerDiscovery/Other", ()).await, Code::Unimplemented);
+}
+
+/// Returns the status with which a method for clients rejects `message` from the version `caller`.
+async fn rejection(caller: MinorVersion, message: &str) -> Option<Status> {
+    let framed = format!("\0\0\0\0{}{message}", char::from(message.len() as u8));
+    let request = http::Request::post("/swarm.v1.Services/CreateService")
+        .header(crate::version_skew::HEADER, caller.to_string())
+        .body(tonic::body::Body::new(framed))
+        .unwrap();
+
+    let limits = super::server::Limits::default();
+    let method: fn(_, _) -> _ = accept;
+    let call = super::server::unary(limits, request, Arc::new(Echo), method);
+    Status::from_header_map(call.await.unwrap().headers())
+}
+
+fn accept(
+    _: Arc<Echo>,
+    _: Request<AnnounceRequest>,
+) -> tonic::codegen::BoxFuture<Response<AnnounceResponse>, Status> {
+    Box::pin(async { Ok(Response::new(AnnounceResponse::default())) })
+}
+
+#[tokio::test]
+async fn rejects_unknown_fields_of_a_newer_client() {
+    // Field 1 with the text `a`, and then field 15 with the number 1.
+    let known = "\x0a\x01a";
+    let extended = "\x0a\x01a\x78\x01";
+    let newer = MinorVersion::of_binary().next();
+
+    assert!(rejection(newer, known).await.is_none());
+    let status = rejection(newer, extended).await.unwrap();
+    assert!(status.message().contains("does not support"), "{status}");
+    let status = rejection(newer.next(), known).await.unwrap();
+    assert!(status.message().contains("only one minor version"), "{status}");
 }

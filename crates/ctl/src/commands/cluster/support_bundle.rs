@@ -77,7 +77,7 @@ async fn collect(
     let mut cluster = fetch(client, None, Section::Cluster).await?;
     let members = select(std::mem::take(&mut cluster.nodes), &local, references)?;
 
-    let version = env!("CARGO_PKG_VERSION");
+    let version = swarm_api::version::binary();
     let hostname = &local.hostname;
     let mut summary = vec![format!("Collected by swarmctl {version} through {hostname}.")];
     if cluster.files.is_empty() {

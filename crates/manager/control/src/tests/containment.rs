@@ -6,7 +6,7 @@ use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     AuditEvent, ContainerAttachment, ContainerStatus, IpamConfig, Network, Node, NodeDescription,
-    NodeRole, Platform, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey, feature_gate, id,
+    NodeRole, Platform, TaskState, TaskStatus, TaskStatusUpdate, TunnelKey, id,
 };
 use swarm_dispatcher::testing::{Agent, TestDispatcher, clock, request_from, start_dispatcher};
 use swarm_orchestrator::testing::{World, as_global, on_network, publish_port, task_template};
@@ -52,7 +52,6 @@ fn honest_description(hostname: &str, address: &str) -> NodeDescription {
         data_path_addr: address.into(),
         listen_addr: format!("{address}:2377"),
         platform: Some(Platform::default()),
-        feature_level: feature_gate::CURRENT_LEVEL,
         tunnel_keys: vec![TunnelKey { public_key: vec![address.as_bytes()[8]; 32], epoch: 1 }],
         ..NodeDescription::default()
     }

@@ -36,8 +36,8 @@ enum Message {
 
 fn description() -> impl Strategy<Value = NodeDescription> {
     let addresses = (select(ADDRESSES), select(ADDRESSES), select(ADDRESSES));
-    (select(NAMES), addresses, vec(select(PORTS), 1..3), any::<u32>(), 0..2u32).prop_map(
-        |(hostname, (data_path, listen, key_addr), ports, number, feature_level)| NodeDescription {
+    (select(NAMES), addresses, vec(select(PORTS), 1..3), any::<u32>()).prop_map(
+        |(hostname, (data_path, listen, key_addr), ports, number)| NodeDescription {
             listen_addr: format!("{listen}:{}", ports[0]),
             tunnel_keys: honest_description("", key_addr).tunnel_keys,
             client_ports: ports.clone(),
@@ -48,7 +48,6 @@ fn description() -> impl Strategy<Value = NodeDescription> {
             host_routes: vec!["10.0.0.0/9".into()],
             data_path_mtu: number,
             resources: Some(Resources { nano_cpus: number.into(), ..Resources::default() }),
-            feature_level,
             ..honest_description(hostname, data_path)
         },
     )
