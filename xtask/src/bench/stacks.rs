@@ -24,6 +24,8 @@ const SERVICE: &str = "app0_web";
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// Interval between counts of the healthy tasks. Each lists all containers, which is not free.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which a command is not repeated again. One update takes Docker several seconds.
+const SAMPLING_TIME: Duration = Duration::from_secs(5);
 
 /// Deploys the stacks, and measures the commands, the idle node and a reboot.
 pub fn measure(system: &mut dyn System, settings: &Settings, report: &mut Report) -> Result<()> {
@@ -55,7 +57,9 @@ pub fn measure(system: &mut dyn System, settings: &Settings, report: &mut Report
     wait_until_healthy(&socket, stacks)?;
     let label = format!("reboot until {stacks} stacks are healthy");
     report.add(Metric::for_system(system.name(), &label, "s", vec![start.elapsed().as_secs_f64()]));
-    Ok(())
+
+    // Removing the containers one by one would take minutes.
+    system.power_off()
 }
 
 /// Returns a stack of two web servers that serve a secret to their health check. The short start
@@ -117,38 +121,33 @@ fn measure_commands(
     stacks: usize,
     report: &mut Report,
 ) -> Result<()> {
-    let mut deployments = Vec::new();
-    let mut logs = Vec::new();
-    let mut updates = Vec::new();
-    wait_for_idle_cpu();
-
-    let mut deploy = deploy_command(system, file, STACK)?;
-    for _ in 0..settings.size(1, 9) {
-        deployments.push(time_ms(&mut deploy)?);
-        logs.push(time_ms(&mut system.cli_command(&["service", "logs", "--tail=10", SERVICE])?)?);
-    }
-
-    for _ in 0..settings.size(1, 5) {
-        let mut update = vec!["service", "update", "--force", "--quiet", SERVICE];
-        update.extend(system.create_flags());
-        updates.push(time_ms(&mut system.cli_command(&update)?)?);
-    }
+    let mut update = vec!["service", "update", "--force", "--quiet", SERVICE];
+    update.extend(system.create_flags());
+    let commands = [
+        ("unchanged deployment", deploy_command(system, file, STACK)?),
+        ("service logs --tail", system.cli_command(&["service", "logs", "--tail=10", SERVICE])?),
+        ("update of one service", system.cli_command(&update)?),
+    ];
 
     let size = if stacks == 1 { "1 stack".to_owned() } else { format!("{stacks} stacks") };
-    for (name, samples) in [
-        ("unchanged deployment", deployments),
-        ("service logs --tail", logs),
-        ("update of one service", updates),
-    ] {
+    wait_for_idle_cpu();
+    for (name, mut command) in commands {
+        let samples = sample_ms(&mut command, settings.size(1, 15))?;
         report.add(Metric::for_system(system.name(), &format!("{name}, {size}"), "ms", samples));
     }
     Ok(())
 }
 
-fn time_ms(command: &mut Command) -> Result<f64> {
-    let start = Instant::now();
-    process::capture(command)?;
-    Ok(start.elapsed().as_secs_f64() * 1000.0)
+/// Times `command` `count` times, or for [`SAMPLING_TIME`], but at least once.
+fn sample_ms(command: &mut Command, count: usize) -> Result<Vec<f64>> {
+    let deadline = Instant::now() + SAMPLING_TIME;
+    let mut samples = Vec::new();
+    while samples.len() < count && Instant::now() < deadline {
+        let start = Instant::now();
+        process::capture(command)?;
+        samples.push(start.elapsed().as_secs_f64() * 1000.0);
+    }
+    Ok(samples)
 }
 
 /// Measures the whole machine, which includes the health checks and the kernel's work for the node.
