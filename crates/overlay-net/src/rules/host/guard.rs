@@ -20,7 +20,7 @@ const NODES_SET: &str = "nodes";
 const UNCONFIRMED_SET: &str = "unconfirmed-nodes";
 /// Set of the VNIs of this node's unencrypted networks.
 const UNENCRYPTED_VNIS_SET: &str = "unencrypted-networks";
-/// Chain that checks the VXLAN frames for this node.
+/// Chain that checks the VXLAN frames for this node's data-path address.
 const INCOMING_FRAMES_CHAIN: &str = "incoming-frames";
 
 /// Runs before conntrack and after defragmentation, which conntrack registers at priority -400.
@@ -109,6 +109,22 @@ pub(super) fn add_transit_chain(batch: &mut Batch, lan_bridges: &BTreeSet<String
     batch.add_rule("transit", &Rule::new().drop());
 }
 
+/// Adds the chain that verifies the sender of a VXLAN frame.
+fn add_incoming_frames_chain(batch: &mut Batch) {
+    let spoofed = [
+        Rule::new().load_saddr().not_in_set(NODES_SET),
+        Rule::new().load_saddr().in_set(UNCONFIRMED_SET),
+        // Reverse path check: a frame with a node's address must arrive on the link that routes to
+        // that node.
+        Rule::new().saddr_has_no_reverse_path(),
+    ];
+
+    batch.add_chain(INCOMING_FRAMES_CHAIN);
+    for rule in spoofed {
+        batch.add_rule(INCOMING_FRAMES_CHAIN, &rule.drop());
+    }
+}
+
 impl DataPath {
     fn add_sets(&self, batch: &mut Batch) {
         batch.add_set(NODES_SET, IPV4_ADDR);
@@ -127,9 +143,15 @@ impl DataPath {
     }
 
     fn add_rules(&self, batch: &mut Batch) {
-        // The match needs a route lookup, so it is evaluated once for all checks.
-        self.add_incoming_frames_chain(batch);
-        batch.add_rule("guard", &self.incoming_frame().jump(INCOMING_FRAMES_CHAIN));
+        // Every packet of an unencrypted network passes here, so it skips the remaining rules and
+        // their route lookup. None of them matches a VXLAN frame from a node to this address.
+        add_incoming_frames_chain(batch);
+        let to_data_path = self.own_frame().daddr_in_subnet(self.address.into());
+        batch.add_rule("guard", &to_data_path.goto(INCOMING_FRAMES_CHAIN));
+
+        // A container on a peer could send a frame to another address of this host. Its source
+        // would be masqueraded to its node's address, and pass the checks of the sender.
+        batch.add_rule("guard", &self.own_frame().daddr_is_not_unicast().drop());
 
         // Frames that this host would forward to a node originate from containers or virtual
         // machines.
@@ -155,34 +177,10 @@ impl DataPath {
         batch.add_rule("output-guard", &own_frame.load_daddr().in_set(NODES_SET).drop());
     }
 
-    /// Adds the chain that verifies the sender of each [`Self::incoming_frame`].
-    fn add_incoming_frames_chain(&self, batch: &mut Batch) {
-        let spoofed = [
-            Rule::new().load_saddr().not_in_set(NODES_SET),
-            Rule::new().load_saddr().in_set(UNCONFIRMED_SET),
-            // Reverse path check: a frame with a node's address must arrive on the link that routes
-            // to that node.
-            Rule::new().saddr_has_no_reverse_path(),
-            // A container on a peer could send a frame to another address of this host. Its source
-            // would be masqueraded to its node's address and pass the checks above, so accept
-            // frames only on the data-path address.
-            Rule::new().daddr_is_not(self.address),
-        ];
-
-        batch.add_chain(INCOMING_FRAMES_CHAIN);
-        for rule in spoofed {
-            batch.add_rule(INCOMING_FRAMES_CHAIN, &rule.drop());
-        }
-    }
-
-    /// Matches VXLAN frames that this host receives for one of its unencrypted networks. Other
-    /// applications may share the VXLAN port, so frames with other VNIs do not match.
-    fn incoming_frame(&self) -> Rule {
-        Rule::new()
-            .udp_dport(self.unencrypted_port)
-            .daddr_is_not_unicast()
-            .load_vni()
-            .in_set(UNENCRYPTED_VNIS_SET)
+    /// Matches VXLAN frames of this node's unencrypted networks. Other applications may share the
+    /// VXLAN port, so frames with other VNIs do not match.
+    fn own_frame(&self) -> Rule {
+        Rule::new().udp_dport(self.unencrypted_port).load_vni().in_set(UNENCRYPTED_VNIS_SET)
     }
 
     /// Matches unencrypted VXLAN frames that are addressed to another node.
