@@ -11,9 +11,8 @@ use anyhow::{Context, Result, ensure};
 use super::options::Options;
 use super::program::{Input, Program};
 use super::report::Report;
-use super::requests::{self, Postgres, Redis};
 use super::system::{Swarmd, System};
-use super::{cluster, containers, failover, images, service, stacks};
+use super::{cluster, containers, failover, images, requests, service, stacks};
 
 /// Parent of the scratch directory. Unlike `/tmp`, it is on a disk, and unlike the target
 /// directory, an unprivileged database server can access it.
@@ -22,12 +21,8 @@ const SCRATCH_ROOT: &str = "/var/tmp";
 const LAB_PACKAGE: &str = "swarm-tests";
 
 const CASES: &[Case] = &[
-    compared("requests/redis", "Redis on each network and path", requests::measure::<Redis>)
-        .with_floor(requests::floor::<Redis>),
-    compared("requests/postgres", "The same for PostgreSQL", requests::measure::<Postgres>)
-        .with_floor(requests::floor::<Postgres>),
-    compared("requests/stream", "One TCP stream between tasks", requests::measure_stream)
-        .with_floor(requests::stream_floor),
+    compared("network/requests", "Redis, PostgreSQL and a stream between tasks", requests::measure)
+        .with_floor(requests::floor),
     compared("images/build", "Uncached build and rebuild", images::measure_build)
         .with_floor(images::build_floor),
     compared("images/pull", "Pull and run, at 200 Mbit/s and unlimited", images::measure_pull)
@@ -278,7 +273,7 @@ mod tests {
         assert_eq!(selected("cluster/fleet", true).unwrap(), ["cluster/fleet"]);
 
         let default = selected("", false).unwrap();
-        assert!(default.contains(&"requests/redis") && !default.contains(&"cluster/fleet"));
+        assert!(default.contains(&"network/requests") && !default.contains(&"cluster/fleet"));
     }
 
     #[test]

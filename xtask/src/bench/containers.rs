@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::case::Settings;
 use super::metric::FLOOR;
 use super::report::{Metric, Report};
-use super::service::{busy_seconds, time_when_idle, wait_for_idle_cpu};
+use super::service::{busy_seconds, capture_when_idle, time_when_idle, wait_for_idle_cpu};
 use super::system::{IMAGE, System, docker_command};
 use crate::process;
 
@@ -27,7 +27,7 @@ const CHECKED_CONTAINERS: usize = 10;
 /// Number of runs per measurement. The median is reported.
 const RUNS: usize = 25;
 /// Number of 64 KiB blocks that the container writes to the attached client.
-const OUTPUT_BLOCKS: usize = 16_000;
+const OUTPUT_BLOCKS: usize = 4_000;
 /// Timeout for a container start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -145,8 +145,8 @@ pub fn measure_logs(
     let writing = starting + start.elapsed().as_secs_f64();
 
     let mut logs = system.docker_command(&["logs", "logs"])?;
-    let reading = time_when_idle(&mut logs)?;
-    let count = process::capture(&mut logs)?.lines().count();
+    let (output, reading) = capture_when_idle(&mut logs)?;
+    let count = output.lines().count();
     ensure!(count == lines, "the log has {count} of {lines} lines");
 
     report.add(Metric::for_system(system.name(), WRITE_LOGS, "s", vec![writing]));

@@ -6,7 +6,7 @@ mod testbed;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-pub use self::databases::{Postgres, Redis};
+use self::databases::{Postgres, Redis};
 use self::testbed::{Links, Network, PORT, Path, Route, Testbed};
 use super::case::Settings;
 use super::metric::{FLOOR, SUBJECT};
@@ -19,7 +19,7 @@ use crate::process;
 const CLIENT_TIMEOUT: &str = "60";
 
 /// A server and its load generator.
-pub trait Database {
+trait Database {
     const NAME: &'static str;
     const WORKLOADS: &'static [Workload];
 
@@ -31,7 +31,7 @@ pub trait Database {
 
 /// The behavior of the clients.
 #[derive(Clone, Copy)]
-pub struct Workload {
+struct Workload {
     clients: usize,
     /// Whether each request has its own connection.
     reconnects: bool,
@@ -51,7 +51,7 @@ impl Workload {
 
 /// The result of one workload.
 #[derive(Debug, PartialEq)]
-pub struct Sample {
+struct Sample {
     requests_per_second: f64,
     p50_micros: f64,
     p99_micros: f64,
@@ -70,35 +70,55 @@ fn label<D: Database>(workload: Workload, network: Network, path: Path) -> Strin
     format!("{}, {}, {} network, {}", D::NAME, workload.name(), network.name(), path.name())
 }
 
-/// Measures each workload of a database on each network and path.
-pub fn measure<D: Database>(
-    system: &mut dyn System,
-    settings: &Settings,
-    report: &mut Report,
-) -> Result<()> {
+/// Measures both databases and a TCP stream on each network. They share a cluster, because creating
+/// one of Docker takes longer than its measurements.
+pub fn measure(system: &mut dyn System, settings: &Settings, report: &mut Report) -> Result<()> {
     system.up(3)?;
     for network in Network::ALL {
         let testbed = Testbed::deploy(system, network)?;
-        let _server = D::start(testbed.server, settings)?;
-
-        for (path, route) in &testbed.routes {
-            for (workload, sample) in run_workloads::<D>(route, settings)? {
-                sample.report(system.name(), &label::<D>(workload, network, *path), report);
-            }
-        }
+        measure_testbed(system.name(), &testbed, settings, report)?;
     }
     Ok(())
 }
 
-/// Measures `wireguard-go` for all paths of the default network, and a bare link for the plain one.
-pub fn floor<D: Database>(settings: &Settings, report: &mut Report) -> Result<()> {
+/// Measures `wireguard-go` as the floor of the default network, and a bare link for the plain one.
+pub fn floor(settings: &Settings, report: &mut Report) -> Result<()> {
     let links = Links::create(settings)?;
-    let _server = D::start(links.server(), settings)?;
-
     for network in Network::ALL {
-        for (workload, sample) in run_workloads::<D>(&links.route(network), settings)? {
-            for path in Path::ALL {
-                sample.report(FLOOR, &label::<D>(workload, network, path), report);
+        measure_testbed(FLOOR, &links.testbed(network), settings, report)?;
+    }
+    Ok(())
+}
+
+fn measure_testbed(
+    system: &str,
+    testbed: &Testbed,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<()> {
+    measure_database::<Redis>(system, testbed, settings, report)?;
+    measure_database::<Postgres>(system, testbed, settings, report)?;
+
+    // Docker's default network is plain. Its encryption requires IPsec support that many test
+    // machines lack.
+    if testbed.network == Network::Plain || [SUBJECT, FLOOR].contains(&system) {
+        report.add(measure_stream(system, testbed, settings)?);
+    }
+    Ok(())
+}
+
+/// Measures each workload of a database on each route.
+fn measure_database<D: Database>(
+    system: &str,
+    testbed: &Testbed,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<()> {
+    let _server = D::start(testbed.server, settings)?;
+    for route in &testbed.routes {
+        for (workload, sample) in run_workloads::<D>(route, settings)? {
+            for &path in route.paths {
+                sample.report(system, &label::<D>(workload, testbed.network, path), report);
             }
         }
     }
@@ -122,43 +142,10 @@ fn run_workloads<D: Database>(
     Ok(samples)
 }
 
-/// Measures one TCP stream between two tasks.
-pub fn measure_stream(
-    system: &mut dyn System,
-    settings: &Settings,
-    report: &mut Report,
-) -> Result<()> {
-    system.up(3)?;
-    for network in Network::ALL {
-        // Docker's default network is plain. Its encryption requires IPsec support that many test
-        // machines lack.
-        if network == Network::Default && system.name() != SUBJECT {
-            continue;
-        }
-
-        let testbed = Testbed::deploy(system, network)?;
-        let (_, route) = &testbed.routes[0];
-        report.add(stream(system.name(), network, testbed.server, route, settings)?);
-    }
-    Ok(())
-}
-
-/// Measures one TCP stream through `wireguard-go` and over a bare link.
-pub fn stream_floor(settings: &Settings, report: &mut Report) -> Result<()> {
-    let links = Links::create(settings)?;
-    for network in Network::ALL {
-        report.add(stream(FLOOR, network, links.server(), &links.route(network), settings)?);
-    }
-    Ok(())
-}
-
-fn stream(
-    system: &str,
-    network: Network,
-    server: Netns,
-    route: &Route,
-    settings: &Settings,
-) -> Result<Metric> {
+/// Measures one TCP stream to the server's own address.
+fn measure_stream(system: &str, testbed: &Testbed, settings: &Settings) -> Result<Metric> {
+    let Testbed { network, server, .. } = *testbed;
+    let route = &testbed.routes[0];
     let port = PORT.to_string();
     let _server = Server::spawn(server.command("iperf3").args(["--server", "--port", &port]))?;
 

@@ -130,12 +130,17 @@ pub fn task_pids() -> Vec<u32> {
 /// Returns the seconds that a command takes. Earlier work, including its writes to the disk, has
 /// finished when it starts.
 pub fn time_when_idle(command: &mut Command) -> Result<f64> {
+    capture_when_idle(command).map(|(_, seconds)| seconds)
+}
+
+/// Like [`time_when_idle`], and also returns the command's output.
+pub fn capture_when_idle(command: &mut Command) -> Result<(String, f64)> {
     process::capture(&mut Command::new("sync"))?;
     wait_for_idle_cpu();
 
     let start = Instant::now();
-    process::capture(command)?;
-    Ok(start.elapsed().as_secs_f64())
+    let output = process::capture(command)?;
+    Ok((output, start.elapsed().as_secs_f64()))
 }
 
 /// Waits until the CPUs are idle, because container cleanup continues after the processes exit.

@@ -26,10 +26,10 @@ pub struct Redis;
 impl Database for Redis {
     const NAME: &'static str = "Redis";
     const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 10_000 },
-        Workload { clients: 50, reconnects: false, requests: 40_000 },
+        Workload { clients: 1, reconnects: false, requests: 8_000 },
+        Workload { clients: 50, reconnects: false, requests: 25_000 },
         // All paths together stay below the number of ephemeral ports.
-        Workload { clients: 1, reconnects: true, requests: 4_000 },
+        Workload { clients: 1, reconnects: true, requests: 2_500 },
     ];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {
@@ -65,8 +65,8 @@ pub struct Postgres;
 impl Database for Postgres {
     const NAME: &'static str = "PostgreSQL";
     const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 6_000 },
-        Workload { clients: 16, reconnects: false, requests: 16_000 },
+        Workload { clients: 1, reconnects: false, requests: 4_000 },
+        Workload { clients: 16, reconnects: false, requests: 9_600 },
     ];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {

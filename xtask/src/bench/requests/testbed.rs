@@ -50,7 +50,7 @@ pub enum Path {
 }
 
 impl Path {
-    pub const ALL: [Self; 3] = [Self::Task, Self::VirtualIp, Self::PublishedPort];
+    const ALL: &'static [Self] = &[Self::Task, Self::VirtualIp, Self::PublishedPort];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -63,6 +63,8 @@ impl Path {
 
 /// A client's namespace, and the address that it connects to.
 pub struct Route {
+    /// The paths under which its results are reported. A floor has one route for all of them.
+    pub paths: &'static [Path],
     client: Netns,
     pub address: String,
     pub port: u16,
@@ -83,11 +85,12 @@ impl Route {
     }
 }
 
-/// A server task, and the routes to it.
+/// A server's namespace, and the routes to it.
 pub struct Testbed {
+    pub network: Network,
     pub server: Netns,
-    /// The first is that to the task's address.
-    pub routes: Vec<(Path, Route)>,
+    /// The first is that to the server's own address.
+    pub routes: Vec<Route>,
 }
 
 impl Testbed {
@@ -116,21 +119,21 @@ impl Testbed {
             start_task(system, &format!("{name}-client"), &nodes[0], &["--network", &name])?;
 
         let address = find_address(&server.shell("ip -4 -brief address")?, &prefix)?;
-        let mut routes = vec![(Path::Task, Route { client, address, port: PORT })];
+        let mut routes = vec![Route { paths: &[Path::Task], client, address, port: PORT }];
         if !system.can_balance() {
             println!("{} needs IPVS for virtual IPs and published ports: skipped", system.name());
-            return Ok(Self { server, routes });
+            return Ok(Self { network, server, routes });
         }
 
         let format = "--format={{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
         let mut inspect = system.docker_command(&["service", "inspect", format, &server_name])?;
         let address = find_address(&process::capture(&mut inspect)?, &prefix)?;
-        routes.push((Path::VirtualIp, Route { client, address, port: PORT }));
+        routes.push(Route { paths: &[Path::VirtualIp], client, address, port: PORT });
 
         let client = nodes[2].netns();
         let address = nodes[0].address.clone();
-        routes.push((Path::PublishedPort, Route { client, address, port: published_port }));
-        Ok(Self { server, routes })
+        routes.push(Route { paths: &[Path::PublishedPort], client, address, port: published_port });
+        Ok(Self { network, server, routes })
     }
 }
 
@@ -192,14 +195,14 @@ impl Links {
         Ok(Self { _tunnels: tunnels, holders })
     }
 
-    pub fn server(&self) -> Netns {
-        Netns(self.holders[1].pid())
-    }
-
-    /// Returns the route that is the floor for this project's network of that kind.
-    pub fn route(&self, network: Network) -> Route {
+    /// Returns the testbed that is the floor for this project's network of that kind.
+    pub fn testbed(&self, network: Network) -> Testbed {
+        let [client, server] = self.holders.each_ref().map(|holder| Netns(holder.pid()));
         let addresses = if network == Network::Default { TUNNEL_ADDRESSES } else { LINK_ADDRESSES };
-        Route { client: Netns(self.holders[0].pid()), address: addresses[1].to_owned(), port: PORT }
+
+        let address = addresses[1].to_owned();
+        let route = Route { paths: Path::ALL, client, address, port: PORT };
+        Testbed { network, server, routes: vec![route] }
     }
 }
 
