@@ -72,11 +72,6 @@ const CASES: &[Case] = &[
         Program::example(LAB_PACKAGE, "flood").with_sizes(&["5"], &[]),
     ),
     program(
-        "network/balance",
-        "Overhead of a virtual IP",
-        Program::example("swarm-overlay-net", "balance"),
-    ),
-    program(
         "network/changes",
         "Cost of a change with many services",
         Program::example("swarm-overlay-net", "changes"),
@@ -279,7 +274,7 @@ mod tests {
     #[test]
     fn rejects_unknown_names_and_unused_arguments() {
         assert!(selected("image", false).is_err());
-        for names in ["", "cluster", "images/pull", "network/balance"] {
+        for names in ["", "cluster", "images/pull", "network/changes"] {
             assert!(selected(names, true).is_err(), "{names}");
         }
     }
