@@ -48,6 +48,11 @@ const TARGETS: &[(&str, f64)] = &[
     ("rebuild after changing one file", 1.5),
     ("pull and run at 200 Mbit/s", 4.5),
     ("changed source until three nodes serve it", 4.0),
+    // These may lose at most a tenth of the lead that they had at commit f99113e4.
+    ("pull and run, unlimited", 4.95),
+    ("write a million log lines", 4.05),
+    ("read a million log lines", 2.25),
+    ("CPU time of 100 health checks", 9.45),
 ];
 
 /// Writes the page, its charts and the results beneath the repository root.
