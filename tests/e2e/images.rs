@@ -126,12 +126,22 @@ fn pulls_fall_back_to_peers_without_registry() {
         image
     });
     signing.modify_pulled_layer(&modified);
+    let next = signing.unsigned("tools/next");
+    cluster.ctl("m1", &["image", "pull", &next.reference]).ok();
 
     drop(signing);
     let global = ["--name", "s", "--mode", "global", &image, "sleep", "1000"];
     cluster.create_service("m1", &global);
     cluster.wait_running("m1", "s", 3);
     assert_eq!(images(&cluster, "w2").len(), 1, "w2 should have fetched the image from a peer");
+
+    // The update stops after one task, so at least one worker gets the image only by a prefetch.
+    let update = ["service", "update", "-d", "--update-delay", "1h", "--image", &next.pinned()];
+    cluster.ctl("m1", &[&update[..], &["s"]].concat()).ok();
+    support::eventually("both workers have the next image", || {
+        let listed = ["w1", "w2"].map(|node| images(&cluster, node));
+        if listed.iter().all(|names| names.len() == 2) { Ok(()) } else { Err(format!("{listed:?}")) }
+    });
 
     // A peer can supply a signed image, but no other content under its digest.
     cluster.ctl("m1", &["service", "scale", "-d", "intact=1", "modified=1"]).ok();

@@ -223,6 +223,9 @@ impl Agent {
         actors.spawn_sites(&config, &doctor, &cancel);
         actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
+        let prefetches = fetcher.clone().run_prefetches();
+        let prefetches = cancel.child_token().run_until_cancelled_owned(prefetches);
+        actors.spawn("image prefetch", prefetches.map(drop));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         let versions = machine.clone().store_cluster_version();
         let versions = cancel.child_token().run_until_cancelled_owned(versions);

@@ -6,7 +6,7 @@
 
 use swarm_reference::ImageRef;
 
-use crate::generated::{ApiClient, ClientRole, ImageAccess, RegistryAuth, Service, Task};
+use crate::generated::{ApiClient, ClientRole, ImageAccess, ImagePrefetch, RegistryAuth, Service, Task};
 use crate::policy::{Permission, PermissionKind};
 
 /// Characters that end a stack's prefix in a repository name. Compose names built images
@@ -124,6 +124,14 @@ impl Service {
     }
 }
 
+impl ImagePrefetch {
+    /// Returns the sources from which the image may be fetched. Unlike [`Self::access`], this treats
+    /// an unknown value as the most restrictive one.
+    pub fn allowed_sources(&self) -> ImageAccess {
+        ImageAccess::try_from(self.access).unwrap_or(ImageAccess::Registry)
+    }
+}
+
 impl Task {
     /// Returns the sources from which the task may fetch `image`, or `None` if it does not use that
     /// image.
@@ -137,6 +145,11 @@ impl Task {
             return None;
         };
         Some(ImageAccess::try_from(stored).unwrap_or(ImageAccess::Registry))
+    }
+
+    /// Returns the request to fetch `image` for the task's replacement, if there is one.
+    pub fn image_prefetch(&self, image: &str) -> Option<&ImagePrefetch> {
+        self.prefetch_images.iter().find(|prefetch| prefetch.reference == image)
     }
 }
 

@@ -28,6 +28,7 @@ use crate::session_state::SessionState;
 pub mod export;
 mod keep;
 mod min_throughput;
+mod prefetch;
 pub mod progress;
 mod transfer;
 

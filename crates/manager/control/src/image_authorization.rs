@@ -2,7 +2,7 @@
 //! each other's tasks.
 
 use swarm_api::id::Id;
-use swarm_api::{ImageAccess, Node, Task, stack};
+use swarm_api::{ImageAccess, ImagePrefetch, Node, Task, stack};
 use swarm_raft_store::{Store, View};
 use swarm_rpc::{AuthorizeImageRequest, AuthorizeImageResponse, image_authorization_server};
 use tonic::{Request, Response, Status};
@@ -44,7 +44,8 @@ fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResp
         return denied;
     }
 
-    let Some(access) = task.image_access_for(&request.reference) else { return denied };
+    let prefetch = task.image_prefetch(&request.reference).map(ImagePrefetch::allowed_sources);
+    let Some(access) = task.image_access_for(&request.reference).or(prefetch) else { return denied };
     AuthorizeImageResponse {
         allowed: true,
         access: access.into(),

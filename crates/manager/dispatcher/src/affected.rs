@@ -399,6 +399,7 @@ fn versions<'a, T>(old: Option<&'a T>, new: &'a T) -> impl Iterator<Item = &'a T
 fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
     old.desired_state == new.desired_state
         && old.force_stop == new.force_stop
+        && old.prefetch_images == new.prefetch_images
         && old.is_terminal() == new.is_terminal()
         && old.node_id == new.node_id
         && old.networks == new.networks

@@ -79,6 +79,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &Id<Service>) ->
     depends_on::request_wakeup(pass, &service, &mut wakeup);
     restart::shut_down_redundant(pass, &service);
     restart::start_prepared_tasks(pass, &service, &mut wakeup);
+    update::prefetch::reconcile(pass, &service);
     dependents::restart_if_replaced(pass, service_id);
     reap::shut_down_unassigned(pass, service_id);
     reap::reap_removed_tasks(pass, service_id);

@@ -25,6 +25,7 @@ mod jobs;
 mod orphans;
 mod panics;
 mod placement;
+mod prefetch;
 mod property;
 mod readiness;
 mod rebalance;

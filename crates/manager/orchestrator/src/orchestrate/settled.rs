@@ -45,6 +45,7 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task.desired_state() == TaskState::Running
         && !task.is_terminal()
         && !task.canary
+        && task.prefetch_images.is_empty()
         && task.spec_version == service.spec_version
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
         && matches_spec(pass, service, task)
@@ -95,6 +96,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         force_stop,
         image_access,
         mount_image_access,
+        prefetch_images,
         volumes,
         depends_on,
         route_ports,
@@ -119,6 +121,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *eviction_reason == old.eviction_reason
         && *image_access == old.image_access
         && *mount_image_access == old.mount_image_access
+        && *prefetch_images == old.prefetch_images
         && *stop_first_reason == old.stop_first_reason
         && *scheduled_stop_first == old.scheduled_stop_first
         && *userns == old.userns

@@ -16,6 +16,7 @@
 
 pub(super) mod canary;
 mod outcome;
+pub(super) mod prefetch;
 mod routes;
 mod slot;
 mod status;
