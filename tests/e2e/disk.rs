@@ -142,9 +142,16 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     let loaded =
         cluster.ctl("w1", &["image", "load", "-q", "-i", &busybox().display().to_string()]);
     assert!(loaded.failure().contains("not enough disk space"));
+    let context = tempfile::tempdir().expect("failed to create temp directory");
+    std::fs::write(context.path().join("Dockerfile"), "FROM scratch\nCOPY . /app\n")
+        .expect("failed to write Dockerfile");
+    let build = ["build", "-t", "app", &context.path().display().to_string()];
+    let error = cluster.ctl("w1", &build).failure();
+    assert!(error.contains("not enough disk space"), "{error}");
     wait_logs_stalled(&cluster, "logger");
 
     disk.free_space();
+    cluster.ctl("w1", &build).ok();
     cluster.wait_running("m1", "new", 1);
     let log = cluster.wait_logged("m1", "logger", "bytes of output were dropped");
     assert!(log.contains("line 3"), "{log}");

@@ -420,10 +420,30 @@ impl Stage {
             return Ok(true);
         }
 
-        let layer =
-            self.session.images().add_layer(&self.state.layers, &self.session.lease, write).await?;
+        let images = self.session.images();
+        let layer = if self.is_read_later() {
+            images.add_unpacked_layer(&self.state.layers, &self.session.lease, write).await?
+        } else {
+            images.add_layer(&self.state.layers, &self.session.lease, write).await?
+        };
         self.commit_step(key, created_by, layer).await?;
         Ok(false)
+    }
+
+    /// Returns whether a later step of this stage reads the files of the current one. Other layers
+    /// stay packed, because the image may never run on this node.
+    fn is_read_later(&self) -> bool {
+        // The position counts `FROM` too, so it is the index of the next step.
+        let steps = &self.session.dockerfile.stages[self.index].steps;
+        steps.iter().skip(self.progress.position.step).any(|step| {
+            matches!(
+                step.instruction,
+                Instruction::Add(_)
+                    | Instruction::Copy(_)
+                    | Instruction::Run(_)
+                    | Instruction::Workdir(_)
+            )
+        })
     }
 
     /// Finalizes the cache key of a step that is recorded in the build cache.

@@ -114,7 +114,7 @@ impl Blobs {
     }
 
     /// Like [`Self::stage`], and reports each write to `growing`.
-    fn stage_growing(
+    pub(super) fn stage_growing(
         &self,
         mut reader: impl Read,
         subject: &str,

@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 use super::blobs::StagedBlob;
 use super::config::{ConfigFile, History};
 use super::error::{ImageError, IoContext, Result};
+use super::growing_file::GrowingFile;
 use super::manifest::{Descriptor, Image, LAYER_TAR};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
@@ -72,7 +73,7 @@ impl Inner {
 
         // Nothing cancels this operation, so the guard lives until the function returns.
         let guard = Arc::new(());
-        let staged = self.stage_layer(write_layer, Arc::downgrade(&guard))?;
+        let staged = self.stage_layer(write_layer, Arc::downgrade(&guard), &GrowingFile::default())?;
         let empty_layer = staged.is_none();
         if let Some(staged) = staged {
             let (digest, size) = self.blobs.commit(staged)?;
@@ -98,6 +99,7 @@ impl Inner {
         &self,
         write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
         cancel_guard: Weak<()>,
+        growing: &GrowingFile,
     ) -> Result<Option<StagedBlob>> {
         let context = || "read the contents of the new layer".to_owned();
         let (reader, writer) = io::pipe().context(context)?;
@@ -107,8 +109,8 @@ impl Inner {
         thread::scope(|scope| {
             let writer_thread = scope.spawn(|| write_layer(writer));
             // On failure the pipe is closed, which also stops the writer thread.
-            let staged =
-                self.blobs.stage(CancellableReader { reader, cancel_guard }, "the new layer")?;
+            let reader = CancellableReader { reader, cancel_guard };
+            let staged = self.blobs.stage_growing(reader, "the new layer", growing)?;
             writer_thread.join().map_err(|_| ImageError::Interrupted)?.context(context)?;
 
             let is_empty = staged.size <= EMPTY_ARCHIVE_SIZE;

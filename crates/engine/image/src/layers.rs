@@ -58,6 +58,13 @@ impl KeyedLocks {
     }
 }
 
+/// The files of a layer that is not visible yet. Dropping it deletes them, which blocks.
+pub(super) struct StagedLayer {
+    temp: tempfile::TempDir,
+    /// Total size of the files in bytes.
+    size: u64,
+}
+
 /// Store of unpacked layers.
 #[derive(Debug)]
 pub(super) struct Layers {
@@ -160,28 +167,43 @@ impl Layers {
         layer: &Layer,
         limit: u64,
     ) -> Result<()> {
-        let context = || format!("unpack layer {}", layer.digest);
+        let quota = self.remaining_quota(image_layers)?.min(limit);
+        let staged = self
+            .stage(|diff| unpack_verified(blob, layer, diff, quota, limit.min(MAX_BLOB_SIZE)))?;
+
+        // Check again because other layers may have been unpacked concurrently.
+        if staged.size > self.remaining_quota(image_layers)? {
+            let subject = "unpacked image size".to_owned();
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
+        }
+        self.publish(staged, layer)
+    }
+
+    /// Unpacks the uncompressed archive of a layer that is being built on `parents`, and that has no
+    /// digest yet.
+    pub(super) fn stage_archive(&self, archive: impl Read, parents: &[Layer]) -> Result<StagedLayer> {
+        let quota = self.remaining_quota(parents)?;
+        self.stage(|diff| unpack::unpack(archive, diff, quota))
+    }
+
+    /// Calls `fill` with a new directory. It must return the total size of the files.
+    fn stage(&self, fill: impl FnOnce(&Path) -> Result<u64>) -> Result<StagedLayer> {
+        let context = || "create a directory for a layer".to_owned();
         let temp = tempfile::TempDir::new_in(&self.staging_dir).context(context)?;
         let diff = temp.path().join(DIFF_DIR);
         fs::create_dir(&diff)
             .and_then(|()| fs::set_permissions(&diff, fs::Permissions::from_mode(0o755)))
             .context(context)?;
 
-        let quota = self.remaining_quota(image_layers)?.min(limit);
-        let size = unpack_verified(blob, layer, &diff, quota, limit.min(MAX_BLOB_SIZE))?;
-        // Check again because other layers may have been unpacked concurrently.
-        if size > self.remaining_quota(image_layers)? {
-            let subject = "unpacked image size".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
-        }
-
-        fs::write(temp.path().join(SIZE_FILE), size.to_string()).context(context)?;
-        self.publish(temp, layer)
+        let size = fill(&diff)?;
+        Ok(StagedLayer { temp, size })
     }
 
-    /// Renames a complete staging directory to the directory of `layer`, and starts to sync it.
-    fn publish(&self, temp: tempfile::TempDir, layer: &Layer) -> Result<()> {
+    /// Makes `staged` the directory of `layer`, and starts to sync it.
+    pub(super) fn publish(&self, staged: StagedLayer, layer: &Layer) -> Result<()> {
+        let StagedLayer { temp, size } = staged;
         let context = || format!("store layer {}", layer.digest);
+        fs::write(temp.path().join(SIZE_FILE), size.to_string()).context(context)?;
 
         // The marker must reach the disk before the rename does, or a power loss could leave a
         // layer that has empty files and appears to be synced.

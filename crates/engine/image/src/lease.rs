@@ -2,15 +2,21 @@
 //! assembled, and likewise the blobs of a pull or a transfer.
 
 use std::collections::{BTreeSet, HashSet};
-use std::io::{self, PipeWriter};
-use std::sync::Arc;
+use std::io::{self, BufReader, PipeWriter};
+use std::sync::{Arc, Weak};
+use std::thread;
 
+use super::blobs::StagedBlob;
 use super::compression::Compression;
 use super::config::{ConfigFile, History, RootFs};
-use super::error::{IoContext, Result};
+use super::error::{ImageError, IoContext, Result};
+use super::growing_file::GrowingFile;
 use super::manifest::{Descriptor, Image, Layer, Platform};
 use super::new_image::NewImage;
 use super::{ImageStore, Inner};
+
+/// Size in bytes of the reads from an archive that is still being written.
+const UNPACK_BUFFER_SIZE: usize = 128 << 10;
 
 /// Components of an image.
 #[derive(Clone, Debug, Default)]
@@ -89,23 +95,47 @@ impl ImageStore {
         lease: &LayerLease,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Option<Layer>> {
+        self.commit_layer(parents, lease, move |inner, cancel_guard| {
+            let staged = inner.stage_layer(write, cancel_guard, &GrowingFile::default())?;
+            staged.map(|staged| inner.blobs.sync(staged)).transpose()
+        })
+        .await
+    }
+
+    /// Like [`Self::add_layer`], and unpacks the layer while its archive is being written. That is
+    /// faster than a later [`Self::unpack_layers`], which also has to hash the archive again.
+    pub async fn add_unpacked_layer(
+        &self,
+        parents: &[Layer],
+        lease: &LayerLease,
+        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
+    ) -> Result<Option<Layer>> {
+        let owned_parents = parents.to_owned();
+        self.commit_layer(parents, lease, move |inner, cancel_guard| {
+            inner.stage_and_unpack_layer(&owned_parents, write, &cancel_guard)
+        })
+        .await
+    }
+
+    /// Stores and leases the blob that `stage` returns. That function must also sync it, because a
+    /// large layer takes seconds, during which the lock would stall every other build and pull.
+    async fn commit_layer(
+        &self,
+        parents: &[Layer],
+        lease: &LayerLease,
+        stage: impl FnOnce(&Inner, Weak<()>) -> Result<Option<StagedBlob>> + Send + 'static,
+    ) -> Result<Option<Layer>> {
         // If this future is dropped, so is the guard, which stops the blocking task.
         let cancel_guard = Arc::new(());
         let weak_guard = Arc::downgrade(&cancel_guard);
-        let staged = self.with_inner(move |inner| inner.stage_layer(write, weak_guard)).await?;
+        let staged = self.with_inner(move |inner| stage(inner, weak_guard)).await?;
         drop(cancel_guard);
         let Some(staged) = staged else { return Ok(None) };
-
-        // Syncing a large layer takes seconds, during which the lock would stall every other build
-        // and pull.
-        let staged = self.with_inner(move |inner| inner.blobs.sync(staged)).await?;
+        let layer = describe_layer(parents, &staged);
 
         // Without the lock, the blob could be deleted between being committed and being leased.
         let _lock = self.inner.catalog_lock.clone().lock_owned().await;
-        let (digest, size) = self.with_inner(move |inner| inner.blobs.commit(staged)).await?;
-        let parent = parents.last().map(|layer| layer.chain_id.as_str());
-        let chain_id = Layer::compute_chain_id(parent, &digest);
-        let layer = Layer { diff_id: digest.clone(), digest, size, chain_id };
+        self.with_inner(move |inner| inner.blobs.commit(staged)).await?;
         lease.add(std::slice::from_ref(&layer));
         Ok(Some(layer))
     }
@@ -126,7 +156,58 @@ impl ImageStore {
     }
 }
 
+/// Fails the reads from a file when its writer returns or panics.
+struct AbortOnDrop<'a>(&'a GrowingFile);
+
+impl Drop for AbortOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Returns the layer that an uncompressed archive forms on top of `parents`.
+fn describe_layer(parents: &[Layer], archive: &StagedBlob) -> Layer {
+    let parent = parents.last().map(|layer| layer.chain_id.as_str());
+    Layer {
+        chain_id: Layer::compute_chain_id(parent, &archive.digest),
+        diff_id: archive.digest.clone(),
+        digest: archive.digest.clone(),
+        size: archive.size,
+    }
+}
+
 impl Inner {
+    /// Stages and syncs the archive of a new layer while a second thread unpacks it. The files become
+    /// visible only if the archive is complete.
+    fn stage_and_unpack_layer(
+        &self,
+        parents: &[Layer],
+        write: impl FnOnce(PipeWriter) -> io::Result<()> + Send,
+        cancel_guard: &Weak<()>,
+    ) -> Result<Option<StagedBlob>> {
+        let growing = GrowingFile::default();
+        let archive = BufReader::with_capacity(UNPACK_BUFFER_SIZE, growing.reader());
+
+        thread::scope(|scope| {
+            let unpacking = scope.spawn(|| self.layers.stage_archive(archive, parents));
+            // The scope joins the thread, which would otherwise wait for the rest of the archive.
+            let _abort = AbortOnDrop(&growing);
+
+            let Some(blob) = self.stage_layer(write, cancel_guard.clone(), &growing)? else {
+                return Ok(None);
+            };
+            growing.set_verified();
+            let blob = self.blobs.sync(blob)?;
+
+            let files = unpacking.join().map_err(|_| ImageError::Interrupted)?;
+            if cancel_guard.strong_count() == 0 {
+                return Err(ImageError::Interrupted);
+            }
+            self.layers.publish(files?, &describe_layer(parents, &blob))?;
+            Ok(Some(blob))
+        })
+    }
+
     /// Returns the blob digests and diff IDs from [`LayerLease::add_verified`] of all leases.
     pub(super) fn verified_layers(&self) -> HashSet<(String, String)> {
         self.leases.lock().values().flat_map(|leased| leased.verified.clone()).collect()

@@ -1,6 +1,7 @@
 //! Tests for the image store's public API. Unpacking and pulling are tested separately.
 
 pub(super) mod fixture;
+mod new_layers;
 
 use std::io::{Cursor, Write};
 

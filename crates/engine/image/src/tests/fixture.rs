@@ -1,7 +1,9 @@
 //! Test fixtures: in-memory archives and temporary stores.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tar::{EntryType, Header};
 
 use crate::digest::from_bytes;
@@ -112,6 +114,30 @@ pub(crate) async fn temp_store() -> (tempfile::TempDir, ImageStore) {
     (dir, store)
 }
 
+/// A store on a tmpfs, which is unmounted on drop. Requires root.
+pub(crate) struct SmallStore {
+    pub dir: tempfile::TempDir,
+    pub images: ImageStore,
+}
+
+impl SmallStore {
+    pub(crate) async fn new(mebibytes: u32) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let options = format!("size={mebibytes}m");
+        mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(&*options)).unwrap();
+
+        let images =
+            ImageStore::open(dir.path().join("images"), RegistryAccess::default()).await.unwrap();
+        Self { dir, images }
+    }
+}
+
+impl Drop for SmallStore {
+    fn drop(&mut self) {
+        let _ = umount2(self.dir.path(), MntFlags::MNT_DETACH);
+    }
+}
+
 /// Loads an image with one uncompressed layer.
 pub(crate) async fn load_image(store: &ImageStore, tag: &str, layer: &[u8]) -> LoadedImage {
     let archive = docker_archive(tag, &[(layer.to_vec(), layer.to_vec())]);
@@ -121,4 +147,13 @@ pub(crate) async fn load_image(store: &ImageStore, tag: &str, layer: &[u8]) -> L
 /// Counts the entries in a directory.
 pub(crate) fn count_entries(dir: &Path) -> usize {
     std::fs::read_dir(dir).unwrap().count()
+}
+
+/// Polls `condition`, and panics if it does not hold within 30 seconds.
+pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::simulated_registry::{Endpoint, Request, Response, SimulatedRegistry};
 use super::*;
 use crate::Layer;
+use crate::tests::fixture::{SmallStore, wait_until};
 
 /// Size of each file of the layers. Larger than the read buffers.
 const FILE_SIZE: usize = 1 << 20;
@@ -51,14 +52,6 @@ fn find_in_layers(root: &Path, dir: &str, name: &str) -> Vec<PathBuf> {
 /// Returns the number of layers and staging directories of a store.
 fn count_unpacked(root: &Path) -> usize {
     count_entries(&root.join("images/layers")) + count_entries(&root.join("images/tmp"))
-}
-
-async fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 fn spawn_pull(images: &ImageStore, name: String) -> tokio::task::JoinHandle<crate::Result<Image>> {
@@ -191,4 +184,25 @@ async fn failed_pull_keeps_the_layer_of_a_concurrent_pull() {
 
     slow.set_behavior(|_, response| response);
     pulling.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn pull_that_fills_the_disk_fails_and_leaves_no_layer() {
+    let base = RawTar::default().file("base", b"1").finish();
+    let content = vec![0; 12 << 20];
+    let large = RawTar::default().file("first", &content).file("second", &content).finish();
+    let diff_ids = [from_bytes(&base), from_bytes(&large)];
+    let store = SmallStore::new(16).await;
+
+    // The manifest reveals the size of the first blob, and only unpacking that of the second.
+    for blob in [large.clone(), zstd::encode_all(&large[..], 1).unwrap()] {
+        let registry = SimulatedRegistry::start(b"", |_, response| response).await;
+        publish(&registry, &[base.clone(), blob], &diff_ids);
+        let error = pull(&store.images, &registry.name()).await.unwrap_err();
+
+        assert!(matches!(error, ImageError::InsufficientSpace(_)), "{error}");
+        store.images.get(&registry.name()).await.unwrap_err();
+        wait_until("the layers are removed", || count_unpacked(store.dir.path()) == 0).await;
+    }
 }
