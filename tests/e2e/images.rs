@@ -140,7 +140,11 @@ fn pulls_fall_back_to_peers_without_registry() {
     cluster.ctl("m1", &[&update[..], &["s"]].concat()).ok();
     support::eventually("both workers have the next image", || {
         let listed = ["w1", "w2"].map(|node| images(&cluster, node));
-        if listed.iter().all(|names| names.len() == 2) { Ok(()) } else { Err(format!("{listed:?}")) }
+        if listed.iter().all(|names| names.len() == 2) {
+            Ok(())
+        } else {
+            Err(format!("{listed:?}"))
+        }
     });
 
     // A peer can supply a signed image, but no other content under its digest.

@@ -6,7 +6,9 @@
 
 use swarm_reference::ImageRef;
 
-use crate::generated::{ApiClient, ClientRole, ImageAccess, ImagePrefetch, RegistryAuth, Service, Task};
+use crate::generated::{
+    ApiClient, ClientRole, ImageAccess, ImagePrefetch, RegistryAuth, Service, Task,
+};
 use crate::policy::{Permission, PermissionKind};
 
 /// Characters that end a stack's prefix in a repository name. Compose names built images

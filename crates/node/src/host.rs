@@ -21,6 +21,7 @@ use swarm_engine::{Engine, EngineConfig};
 use swarm_log_forwarder::{DefaultDriver, ForwarderConfig, LogForwarder};
 use swarm_problem::Checks;
 use swarm_spec::resource;
+use swarm_stack_source::{CheckoutCache, StackHelper};
 use swarm_standalone::Containers;
 use swarm_traces::Traces;
 use tokio::sync::{Notify, watch};
@@ -43,8 +44,10 @@ use crate::state::StateDir;
 const SHIM_BINARY: &str = "swarmd-shim";
 /// The log forwarder's subdirectory of the state directory.
 const LOG_FORWARDER_DIR: &str = "log-forwarder";
+/// The runtime subdirectory for the checkouts of followed stacks.
+const CHECKOUTS_DIR: &str = "checkouts";
 /// Private runtime subdirectories for containers, task Docker API sockets, DNS and networks.
-const PRIVATE_DIRS: [&str; 5] = ["containers", "docker", "dns", "net", "proxy"];
+const PRIVATE_DIRS: [&str; 6] = [CHECKOUTS_DIR, "containers", "docker", "dns", "net", "proxy"];
 /// Error for manager requests while the node is not in a cluster.
 pub const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"swarmctl init\" or \
      \"swarmctl join\" to connect this node to swarm and try again.";
@@ -64,7 +67,7 @@ pub struct Host {
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
     /// Reads stacks from Git repositories and the web UI.
-    pub stack_helper: swarm_stack_source::StackHelper,
+    pub stack_helper: StackHelper,
     pub state_dir: StateDir,
     pub manager_routes: ManagerRoutes,
     /// Session with the managers. Empty while the node is not in a cluster.
@@ -137,7 +140,7 @@ impl Host {
         };
 
         let volume_program = args.volume_program()?;
-        let stack_helper = swarm_stack_source::StackHelper::new(args.stack_program()?);
+        let stack_program = args.stack_program()?;
 
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
@@ -166,7 +169,7 @@ impl Host {
             generic_resources,
             engine,
             volume_program,
-            stack_helper,
+            stack_helper: open_stack_helper(&args, stack_program, &cancel).await?,
             gitops: watch::Sender::new(None),
             manager_routes: ManagerRoutes::rejecting(NO_CLUSTER),
             audit: NodeAudit::new(session.subscribe()),
@@ -230,6 +233,21 @@ fn claim_state_dir(dir: &Path) -> Result<File> {
     let lock = lock_state_dir(dir)?;
     crate::state::version::claim(dir, MinorVersion::of_binary())?;
     Ok(lock)
+}
+
+/// Creates the helper, and expires its cached checkouts until `cancel` is triggered. The caller must
+/// hold the lock of the state directory, because this deletes the checkouts that appear to be in use.
+async fn open_stack_helper(
+    args: &Args,
+    program: PathBuf,
+    cancel: &CancellationToken,
+) -> Result<StackHelper> {
+    let dir = args.run_dir.join(CHECKOUTS_DIR);
+    let cache = tokio::task::spawn_blocking(move || CheckoutCache::open(dir)).await?;
+    let cache = cache.context("failed to open the checkouts of followed stacks")?;
+
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(cache.clone().run_expiry()));
+    Ok(StackHelper::new(program).with_cache(cache))
 }
 
 /// Opens the log forwarder. It must be installed in the engine before any container is created or

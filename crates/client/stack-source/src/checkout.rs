@@ -13,19 +13,30 @@ use swarm_git::limits::RESPONSE_TIMEOUT;
 use swarm_git::{Process, SourceError};
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedSemaphorePermit};
 
+use crate::cache::Workspace;
 use crate::protocol::{ContextHeader, ContextRequest};
 
-/// Source of the build contexts of a commit. Dropping it deletes the files.
+/// Source of the build contexts of a commit. Dropping it deletes the files, or returns them to the
+/// cache.
 #[derive(Debug)]
 pub struct Checkout {
     /// `None` during a transfer, and after one was abandoned.
     process: Arc<Mutex<Option<Process>>>,
+    _workspace: Option<Workspace>,
     _memory: OwnedSemaphorePermit,
 }
 
 impl Checkout {
-    pub(crate) fn new(process: Process, memory: OwnedSemaphorePermit) -> Self {
-        Self { process: Arc::new(Mutex::new(Some(process))), _memory: memory }
+    pub(crate) fn new(
+        process: Process,
+        workspace: Option<Workspace>,
+        memory: OwnedSemaphorePermit,
+    ) -> Self {
+        Self {
+            process: Arc::new(Mutex::new(Some(process))),
+            _workspace: workspace,
+            _memory: memory,
+        }
     }
 }
 

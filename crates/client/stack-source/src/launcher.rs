@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarm_git::limits::{MAX_CHECKOUT_BYTES, RESPONSE_TIMEOUT};
-use swarm_git::{GitClient, Process, Repository, SourceError};
+use swarm_git::limits::{FETCH_TIMEOUT, MAX_CHECKOUT_BYTES, RESPONSE_TIMEOUT};
+use swarm_git::protocol::GitResponse;
+use swarm_git::{ErrorKind, GitClient, Process, Repository, SourceError};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
+use crate::cache::{CheckoutCache, Workspace};
 use crate::checkout::Checkout;
 use crate::converter::Converter;
 use crate::protocol::{LoadRequest, request_stack};
@@ -31,6 +34,7 @@ pub struct StackHelper {
     slots: Arc<Semaphore>,
     /// Memory for checkouts, in MiB.
     memory: Arc<Semaphore>,
+    cache: Option<CheckoutCache>,
 }
 
 impl StackHelper {
@@ -45,7 +49,14 @@ impl StackHelper {
             program,
             slots: Arc::new(Semaphore::new(MAX_CONCURRENCY)),
             memory: Arc::new(Semaphore::new(memory_mib as usize)),
+            cache: None,
         }
+    }
+
+    /// Keeps the checkouts of the stacks that build images in `cache`.
+    #[must_use]
+    pub fn with_cache(self, cache: CheckoutCache) -> Self {
+        Self { cache: Some(cache), ..self }
     }
 
     /// Returns the converter for in-memory files.
@@ -79,14 +90,67 @@ impl StackHelper {
             .await
             .map_err(|error| SourceError::internal("reserve memory", error))?;
 
-        let (mut process, fetched) = self.git.check_out(repository, commit).await?;
+        // All attempts share one deadline, because other stacks may be waiting for the memory.
+        let attempts = timeout(FETCH_TIMEOUT, self.check_out(&options.stack, repository, commit));
+        let (mut process, fetched, mut workspace) = attempts.await.map_err(|_| {
+            let seconds = FETCH_TIMEOUT.as_secs();
+            let message = format!("failed to read {}: timed out after {seconds} s", repository.url);
+            SourceError::new(ErrorKind::Unavailable, message)
+        })??;
         let request = LoadRequest { options: options.clone(), omitted: fetched.omitted };
         let stack = request_stack(&mut process, &request).await?;
+
+        // Without builds, few files are read, and keeping all of them is not worth the memory.
+        if let Some(workspace) = &mut workspace
+            && !stack.builds.is_empty()
+        {
+            workspace.keep();
+        }
 
         // Builds can take long, so retain only the memory that the files use.
         let used_mib = (fetched.used_bytes >> 20) as usize;
         let used = memory.split(used_mib).unwrap_or(memory);
-        Ok((stack, Checkout::new(process, used)))
+        Ok((stack, Checkout::new(process, workspace, used)))
+    }
+
+    /// Updates the stack's previous checkout, or creates a new one.
+    async fn check_out(
+        &self,
+        stack: &str,
+        repository: &Repository,
+        commit: &str,
+    ) -> Result<(Process, GitResponse, Option<Workspace>), SourceError> {
+        loop {
+            let workspace = self.take_workspace(stack, repository).await;
+            let path = workspace.as_ref().map(Workspace::path);
+            let is_reused = workspace.as_ref().is_some_and(|workspace| workspace.is_reused);
+
+            match self.git.check_out(repository, commit, path.as_deref()).await {
+                Ok((process, fetched)) => return Ok((process, fetched, workspace)),
+                // Earlier commits may have filled the tmpfs, which must not fail this one. The
+                // workspace is deleted, so the next attempt starts with an empty one.
+                Err(error) if is_reused => {
+                    tracing::debug!(stack, %error, "failed to update the previous checkout");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns `None` if the commit must be checked out without the cache.
+    async fn take_workspace(&self, stack: &str, repository: &Repository) -> Option<Workspace> {
+        let cache = self.cache.clone()?;
+        let name = stack.to_owned();
+        let repository = repository.clone();
+
+        let taken = tokio::task::spawn_blocking(move || cache.take(&name, &repository)).await;
+        match taken.unwrap_or_else(|error| Err(error.into())) {
+            Ok(workspace) => Some(workspace),
+            Err(error) => {
+                tracing::warn!(stack, %error, "failed to use the cache of checkouts");
+                None
+            }
+        }
     }
 
     /// Runs a subcommand that has one request and one response, and needs no network.

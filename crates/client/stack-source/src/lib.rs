@@ -5,6 +5,7 @@
 //! - [`StackHelper`]: the daemon's interface to the process.
 //! - [`Checkout`]: the files of a commit, from which `swarm_client::deploy::Pipeline` reads build
 //!   contexts.
+//! - [`CheckoutCache`]: keeps these files for the next commit.
 //! - [`Converter`]: conversion of in-memory files, which `swarmctl ui` also uses.
 //! - [`protocol`]: the messages between the daemon and the process.
 //! - [`convert`]: the process's side of a conversion.
@@ -14,6 +15,7 @@
 //! same applies to `swarm-sops`.
 #![forbid(unsafe_code)]
 
+mod cache;
 mod checkout;
 pub mod convert;
 mod converter;
@@ -22,6 +24,7 @@ pub mod protocol;
 pub mod sops;
 mod stack;
 
+pub use cache::CheckoutCache;
 pub use checkout::Checkout;
 pub use converter::Converter;
 pub use launcher::StackHelper;

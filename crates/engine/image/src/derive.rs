@@ -73,7 +73,8 @@ impl Inner {
 
         // Nothing cancels this operation, so the guard lives until the function returns.
         let guard = Arc::new(());
-        let staged = self.stage_layer(write_layer, Arc::downgrade(&guard), &GrowingFile::default())?;
+        let staged =
+            self.stage_layer(write_layer, Arc::downgrade(&guard), &GrowingFile::default())?;
         let empty_layer = staged.is_none();
         if let Some(staged) = staged {
             let (digest, size) = self.blobs.commit(staged)?;

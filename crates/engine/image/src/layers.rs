@@ -168,8 +168,8 @@ impl Layers {
         limit: u64,
     ) -> Result<()> {
         let quota = self.remaining_quota(image_layers)?.min(limit);
-        let staged = self
-            .stage(|diff| unpack_verified(blob, layer, diff, quota, limit.min(MAX_BLOB_SIZE)))?;
+        let staged =
+            self.stage(|diff| unpack_verified(blob, layer, diff, quota, limit.min(MAX_BLOB_SIZE)))?;
 
         // Check again because other layers may have been unpacked concurrently.
         if staged.size > self.remaining_quota(image_layers)? {
@@ -181,7 +181,11 @@ impl Layers {
 
     /// Unpacks the uncompressed archive of a layer that is being built on `parents`, and that has no
     /// digest yet.
-    pub(super) fn stage_archive(&self, archive: impl Read, parents: &[Layer]) -> Result<StagedLayer> {
+    pub(super) fn stage_archive(
+        &self,
+        archive: impl Read,
+        parents: &[Layer],
+    ) -> Result<StagedLayer> {
         let quota = self.remaining_quota(parents)?;
         self.stage(|diff| unpack::unpack(archive, diff, quota))
     }

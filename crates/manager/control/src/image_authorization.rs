@@ -45,7 +45,9 @@ fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResp
     }
 
     let prefetch = task.image_prefetch(&request.reference).map(ImagePrefetch::allowed_sources);
-    let Some(access) = task.image_access_for(&request.reference).or(prefetch) else { return denied };
+    let Some(access) = task.image_access_for(&request.reference).or(prefetch) else {
+        return denied;
+    };
     AuthorizeImageResponse {
         allowed: true,
         access: access.into(),

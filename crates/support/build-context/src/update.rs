@@ -124,7 +124,7 @@ impl Update<'_> {
         set_mode_and_mtime(&self.root.join(entry.relative_path()), entry)
     }
 
-    /// Sets the time of a file that was reused because of its digest. Every checkout of a followed
+    /// Sets the time of a file that was reused because of its digest. A new checkout of a followed
     /// stack has new times, which compilers compare with the results in a cache mount.
     fn update_reused_file(&self, entry: &Entry) -> io::Result<()> {
         let stored = self.previous.and_then(|previous| previous.listing.get(&entry.path));

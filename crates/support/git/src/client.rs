@@ -64,18 +64,26 @@ impl GitClient {
         Ok(run_git(&mut process, &request, RESOLVE_TIMEOUT).await?.commit)
     }
 
-    /// Fetches `commit` into memory, without submodules. Only the returned process can read the
-    /// files, and it no longer has the credentials or network access.
+    /// Fetches `commit` into memory. The returned process can read the files, and no longer has the
+    /// credentials or network access.
+    ///
+    /// `tmpfs` is a mount with the [options](crate::limits::tmpfs_options) of a checkout. It must be
+    /// empty, or the result of a successful call for this repository, in which case only the changes
+    /// are fetched and written. After an error, it may contain the credentials. Without it, the files
+    /// disappear with the process.
     pub async fn check_out(
         &self,
         repository: &Repository,
         commit: &str,
+        tmpfs: Option<&Path>,
     ) -> Result<(Process, GitResponse), SourceError> {
         repository.validate()?;
 
         let request =
             GitRequest { repository: repository.clone(), commit: Some(commit.to_owned()) };
-        let mut process = self.spawn(&[OsStr::new(CHECKOUT_SUBCOMMAND)])?;
+        let mut args = vec![OsStr::new(CHECKOUT_SUBCOMMAND)];
+        args.extend(tmpfs.map(Path::as_os_str));
+        let mut process = self.spawn(&args)?;
         let response = run_git(&mut process, &request, FETCH_TIMEOUT).await?;
         Ok((process, response))
     }

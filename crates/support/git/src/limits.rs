@@ -23,6 +23,15 @@ pub const CLONE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// it.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// User and group ID of the confined processes. No distribution assigns it, unlike `nobody`, whose
+/// other processes could trace them.
+pub const USER_ID: u32 = 65529;
+
+/// Returns the mount options of a tmpfs for `git` that holds up to `bytes`.
+pub fn tmpfs_options(bytes: u64) -> String {
+    format!("size={bytes},nr_inodes={MAX_CHECKOUT_FILES},uid={USER_ID},gid={USER_ID},mode=0700")
+}
+
 /// Limits the memory and CPU time of this process and its children, and disables core dumps.
 pub fn apply(cpu_seconds: u64) -> io::Result<()> {
     for (resource, max) in [

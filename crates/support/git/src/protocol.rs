@@ -5,7 +5,7 @@
 //! | Subcommand | Request | Response |
 //! |---|---|---|
 //! | `resolve` | [`GitRequest`] | [`GitResponse`] |
-//! | `checkout` | [`GitRequest`] | [`GitResponse`] |
+//! | `checkout [TMPFS]` | [`GitRequest`] | [`GitResponse`] |
 //! | `clone DIRECTORY` | [`CloneRequest`] | `()`, then the process exits |
 
 use std::fs::File;
@@ -41,7 +41,7 @@ pub struct GitRequest {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct GitResponse {
     pub commit: String,
-    /// Size of the checked out files.
+    /// Size of the checked out files and of the download.
     pub used_bytes: u64,
     pub omitted: Vec<OmittedPath>,
 }

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod access;
+mod cache;
 mod clone;
 mod content;
 mod origin;

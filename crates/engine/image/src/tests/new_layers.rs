@@ -72,9 +72,10 @@ async fn canceled_layer_leaves_nothing() {
         let _ = paused.recv();
         output.write_all(end)
     };
-    let building = tokio::spawn(async move {
-        images.add_unpacked_layer(&[], &images.create_lease(), write).await
-    });
+    let building =
+        tokio::spawn(
+            async move { images.add_unpacked_layer(&[], &images.create_lease(), write).await },
+        );
 
     wait_until("the layer is being unpacked", || {
         let mut staged = std::fs::read_dir(dir.path().join("images/tmp")).unwrap();

@@ -7,11 +7,11 @@ use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use swarm_git::limits::CLONE_TIMEOUT;
+use swarm_git::limits::{CLONE_TIMEOUT, USER_ID};
 use swarm_git::protocol::{Channel, CloneRequest};
 use swarm_git::{ErrorKind, SourceError, split_credentials};
 
-use crate::confinement::{self, CLONE_DIR, USER_ID};
+use crate::confinement::{self, CLONE_DIR, Tmpfs};
 use crate::http;
 
 /// Subcommand of the child process. Its argument is the destination.
@@ -23,7 +23,7 @@ const TMPFS_BYTES: u64 = 16 << 20;
 pub fn run(destination: &Path) -> io::Result<()> {
     lchown(destination, Some(USER_ID), Some(USER_ID))?;
     let args = [OsStr::new(CHILD_SUBCOMMAND), destination.as_os_str()];
-    confinement::run_git_process(&args, TMPFS_BYTES, CLONE_TIMEOUT)?;
+    confinement::run_git_process(&args, Tmpfs::New { bytes: TMPFS_BYTES }, CLONE_TIMEOUT)?;
 
     confinement::enter_clone_as_root(destination)?;
     chown_to_root(CLONE_DIR.into())

@@ -1,8 +1,8 @@
 //! Confinement of the process and of `git`.
 //!
-//! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to
-//! others and disappears when the process exits. A child process fills it. Only that child receives
-//! the credentials and has network access.
+//! A checkout is a size-limited tmpfs. Either the daemon provides it, or it exists only in the mount
+//! namespace of this process and disappears with it. A child process fills it. Only that child
+//! receives the credentials and has network access.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -19,7 +19,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::alarm;
 use swarm_confine::{Confinement, Directory};
 use swarm_git::PROGRAM;
-use swarm_git::limits::{self, MAX_CHECKOUT_FILES};
+use swarm_git::limits::{self, USER_ID};
 
 /// Location of the destination of a clone.
 pub(crate) const CLONE_DIR: &str = "/clone";
@@ -29,15 +29,26 @@ pub(crate) const WORK_DIR: &str = "/scratch";
 pub(crate) const TREE_DIR: &str = "tree";
 /// Location of the commit's files during the conversion.
 pub const CHECKOUT_DIR: &str = "/checkout";
+/// Directory of the files' digests in the tmpfs.
+pub(crate) const DIGESTS_SUBDIR: &str = "digests";
+/// Location of that directory during the conversion.
+pub const DIGESTS_DIR: &str = "/digests";
 /// Mount point of the tmpfs before confinement. It exists on every host, and neither process needs
 /// its contents.
 const TMPFS_MOUNT_POINT: &str = "/sys";
-/// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could
-/// trace this one.
-pub(crate) const USER_ID: u32 = 65529;
 /// Time after the daemon's timeout at which the process exits automatically, in case the daemon was
 /// killed.
 const GRACE_SECONDS: u32 = 10;
+
+/// The filesystem on which `git` works.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Tmpfs<'a> {
+    New {
+        bytes: u64,
+    },
+    /// A mount of the daemon.
+    Existing(&'a Path),
+}
 
 /// Applies the settings that all subcommands share.
 pub fn prepare(cpu_seconds: u64) -> io::Result<()> {
@@ -53,9 +64,11 @@ pub fn enter_empty() -> io::Result<()> {
     enter(Confinement::default())
 }
 
-/// Confines the process to the files of the commit, read-only and without network access.
+/// Confines the process to the files of the commit, read-only and without network access. It can
+/// write only to [`DIGESTS_DIR`].
 pub fn enter_checkout() -> io::Result<()> {
-    let directories = vec![tmpfs(TREE_DIR, CHECKOUT_DIR, false)];
+    let directories =
+        vec![tmpfs(TREE_DIR, CHECKOUT_DIR, false), tmpfs(DIGESTS_SUBDIR, DIGESTS_DIR, true)];
     enter(Confinement { directories, ..Confinement::default() })?;
     std::env::set_current_dir(CHECKOUT_DIR)
 }
@@ -92,17 +105,27 @@ pub(crate) fn enter_git(destination: Option<&Path>) -> io::Result<()> {
 /// Mounts the tmpfs and runs the child process, which serves one request.
 pub(crate) fn run_git_process(
     args: &[&OsStr],
-    tmpfs_bytes: u64,
+    filesystem: Tmpfs<'_>,
     timeout: Duration,
 ) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
 
-    let options = format!(
-        "size={tmpfs_bytes},nr_inodes={MAX_CHECKOUT_FILES},\
-         uid={USER_ID},gid={USER_ID},mode=0700"
-    );
-    mount(Some("tmpfs"), TMPFS_MOUNT_POINT, Some("tmpfs"), MsFlags::empty(), Some(&*options))?;
+    match filesystem {
+        Tmpfs::New { bytes } => {
+            let options = limits::tmpfs_options(bytes);
+            mount(
+                Some("tmpfs"),
+                TMPFS_MOUNT_POINT,
+                Some("tmpfs"),
+                MsFlags::empty(),
+                Some(&*options),
+            )?;
+        }
+        Tmpfs::Existing(path) => {
+            mount(Some(path), TMPFS_MOUNT_POINT, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        }
+    }
 
     alarm::set(timeout.as_secs() as u32 + GRACE_SECONDS);
 
@@ -141,8 +164,8 @@ fn tmpfs(subdirectory: &str, path: &'static str, writable: bool) -> Directory {
 }
 
 fn enter(confinement: Confinement) -> io::Result<()> {
-    // Links within a repository are common, and there is nothing else in the root directory for
-    // them to reach.
+    // Links within a repository are common, and the root directory contains nothing that the
+    // repository may not read.
     let confinement = Confinement { user: Some(USER_ID), follow_symlinks: true, ..confinement };
     confinement
         .enter()

@@ -13,9 +13,10 @@ use swarm_git::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
 use swarm_git::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
 use swarm_git::{ErrorKind, Repository, SourceError, is_commit_id};
 
-use crate::confinement::{self, TREE_DIR, WORK_DIR};
-use crate::git::{GIT_DIR, Git, HOME};
+use crate::confinement::{self, DIGESTS_SUBDIR, TREE_DIR, Tmpfs, WORK_DIR};
+use crate::git::{Git, HOME};
 use crate::submodule::{MAX_SUBMODULES, Module};
+use crate::worktree::{self, NextTree, checkout_error, run_in_tree};
 use crate::{http, ssh};
 
 /// Subcommand of the child process.
@@ -31,8 +32,10 @@ const MAX_LFS_POINTER_BYTES: u64 = 1024;
 const OMITTED_LINK_TARGET: &str = ".swarm-omitted";
 
 /// Runs the child process. Afterwards, the tmpfs contains the commit if one was requested.
-pub fn run(timeout: Duration) -> io::Result<()> {
-    confinement::run_git_process(&[OsStr::new(CHILD_SUBCOMMAND)], MAX_CHECKOUT_BYTES, timeout)
+/// `existing` is a tmpfs to use instead of a new one.
+pub fn run(existing: Option<&Path>, timeout: Duration) -> io::Result<()> {
+    let tmpfs = existing.map_or(Tmpfs::New { bytes: MAX_CHECKOUT_BYTES }, Tmpfs::Existing);
+    confinement::run_git_process(&[OsStr::new(CHILD_SUBCOMMAND)], tmpfs, timeout)
 }
 
 /// Serves one [`GitRequest`]. Fails if the response is an error, which ends the parent process too.
@@ -127,6 +130,7 @@ impl<'a> Remote<'a> {
             return Err(SourceError::new(ErrorKind::InvalidRepository, "invalid commit ID"));
         }
 
+        worktree::reset_if_fragmented().map_err(checkout_error)?;
         let mut init = vec!["init", "-q", "--bare", "--template="];
         if commit.len() == SHA256_ID_LEN {
             init.push("--object-format=sha256");
@@ -134,15 +138,15 @@ impl<'a> Remote<'a> {
         self.git.run(&init, ErrorKind::Internal)?;
         self.fetch(&commit)?;
 
-        fs::create_dir(TREE_DIR).map_err(checkout_error)?;
-        let peeled = format!("{commit}^{{commit}}");
-        self.run_in_tree(&["read-tree", "--reset", "-u", &peeled])?;
-        self.check_out_submodules(&commit)?;
+        let tree = NextTree::new(&self.git, &commit)?;
+        self.record_fetched("main", &commit)?;
+        self.add_submodules(&tree, &commit)?;
+        tree.check_out(&self.git)?;
         let omitted = self.invalidate_placeholders()?;
 
-        // Leave only the files of the commit. `HOME` contains the credentials.
-        fs::remove_dir_all(GIT_DIR).map_err(checkout_error)?;
+        // `HOME` contains the credentials.
         fs::remove_dir_all(HOME).map_err(checkout_error)?;
+        fs::create_dir_all(DIGESTS_SUBDIR).map_err(checkout_error)?;
 
         let usage = statvfs(WORK_DIR).map_err(|error| checkout_error(error.into()))?;
         let used_bytes = (usage.blocks() - usage.blocks_free()) * usage.fragment_size();
@@ -171,12 +175,12 @@ impl<'a> Remote<'a> {
 
     /// Replaces the placeholders of submodules with their files. One that cannot be fetched keeps
     /// its placeholder, which is an error only if the stack needs it.
-    fn check_out_submodules(&self, commit: &str) -> Result<(), SourceError> {
+    fn add_submodules(&self, tree: &NextTree, commit: &str) -> Result<(), SourceError> {
         let address = self.url.address.clone();
         let root = Module { prefix: String::new(), commit: commit.to_owned(), address };
 
         let mut pending = root.submodules(&self.git);
-        for _ in 0..MAX_SUBMODULES {
+        for number in 0..MAX_SUBMODULES {
             let Some(module) = pending.pop() else { break };
             let fetch =
                 ["fetch", "-q", "--depth=1", "--no-tags", "--", &module.address, &module.commit];
@@ -184,10 +188,8 @@ impl<'a> Remote<'a> {
                 continue;
             }
 
-            let path = module.prefix.trim_end_matches('/');
-            self.run_in_tree(&["update-index", "--force-remove", "--", path])?;
-            let prefix = format!("--prefix={}", module.prefix);
-            self.run_in_tree(&["read-tree", "-u", &prefix, &module.commit])?;
+            tree.add_submodule(&module.prefix, &module.commit)?;
+            self.record_fetched(&format!("submodule-{number}"), &module.commit)?;
             pending.extend(module.submodules(&self.git));
         }
         Ok(())
@@ -197,16 +199,17 @@ impl<'a> Remote<'a> {
         self.request(&["fetch", "-q", "--depth=1", "--no-tags"], &[commit_or_ref]).map(drop)
     }
 
-    fn run_in_tree(&self, args: &[&str]) -> Result<Vec<u8>, SourceError> {
-        let args = [&["-C", TREE_DIR, "--work-tree=."][..], args].concat();
-        self.git.run(&args, ErrorKind::InvalidContent)
+    /// Creates a ref for a commit, so that the server omits its objects from the next fetch.
+    fn record_fetched(&self, name: &str, commit: &str) -> Result<(), SourceError> {
+        let name = format!("refs/fetched/{name}");
+        self.git.run(&["update-ref", &name, commit], ErrorKind::Internal).map(drop)
     }
 
     /// Replaces the empty directories of submodules and the pointers of LFS files with dangling
     /// links, so that neither is deployed as content. Without the link, the mount of a parent
     /// directory would silently lack them.
     fn invalidate_placeholders(&self) -> Result<Vec<OmittedPath>, SourceError> {
-        let index = self.run_in_tree(&["ls-files", "-z", "--stage"])?;
+        let index = run_in_tree(&self.git, &["ls-files", "-z", "--stage"])?;
 
         let mut omitted = Vec::new();
         for entry in String::from_utf8_lossy(&index).split('\0') {
@@ -228,10 +231,6 @@ impl<'a> Remote<'a> {
         }
         Ok(omitted)
     }
-}
-
-fn checkout_error(error: io::Error) -> SourceError {
-    SourceError::internal("check out the commit", error)
 }
 
 fn is_lfs_pointer(path: &Path) -> bool {

@@ -45,18 +45,25 @@ pub struct Git {
     secrets: Vec<String>,
     /// If `None`, the repository is `.git` in the current directory.
     git_dir: Option<&'static str>,
+    /// If `None`, the repository's own index is used.
+    index: Option<&'static str>,
 }
 
 impl Git {
     /// Writes the configuration, which ends with the settings of the transport.
     pub fn new(transport_config: &str, secrets: Vec<String>) -> Result<Self, SourceError> {
         write_private(".gitconfig", &format!("{CONFIG}{transport_config}"))?;
-        Ok(Self { secrets, git_dir: Some(GIT_DIR) })
+        Ok(Self { secrets, git_dir: Some(GIT_DIR), index: None })
     }
 
     /// Uses the repository of the current directory instead of [`GIT_DIR`].
     pub fn in_current_dir(self) -> Self {
         Self { git_dir: None, ..self }
+    }
+
+    /// Returns a runner for the same repository that uses the index file at `path`.
+    pub fn with_index(&self, path: &'static str) -> Self {
+        Self { secrets: self.secrets.clone(), git_dir: self.git_dir, index: Some(path) }
     }
 
     /// Runs a command and returns its output. If it fails, the error has the specified kind.
@@ -70,6 +77,9 @@ impl Git {
         command.args(args).stdin(Stdio::null()).stderr(log);
         if let Some(git_dir) = self.git_dir {
             command.env("GIT_DIR", git_dir);
+        }
+        if let Some(index) = self.index {
+            command.env("GIT_INDEX_FILE", index);
         }
         command.envs([
             ("PATH", SEARCH_PATH),

@@ -14,14 +14,15 @@ use swarm_stack_source::{ConvertedStack, SourceError, convert};
 
 use crate::context::Contexts;
 
-/// Serves requests until the daemon closes the connection.
-pub fn serve() -> io::Result<()> {
-    fetch::run(FETCH_TIMEOUT)?;
+/// Serves requests until the daemon closes the connection. `tmpfs` is a mount of the daemon, which may
+/// contain an earlier commit.
+pub fn serve(tmpfs: Option<&Path>) -> io::Result<()> {
+    fetch::run(tmpfs, FETCH_TIMEOUT)?;
     confinement::enter_checkout()?;
 
     let mut channel = Channel::open()?;
     let request: LoadRequest = channel.read()?;
-    let mut contexts = Contexts::default();
+    let mut contexts = Contexts::load();
     respond_stack(&mut channel, &load(&request, &mut contexts))?;
 
     loop {
@@ -53,6 +54,7 @@ fn load(
         build.input_digest = Some(digest);
     }
 
+    contexts.save_digests();
     Ok(stack)
 }
 

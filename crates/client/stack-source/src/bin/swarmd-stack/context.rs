@@ -2,14 +2,12 @@
 //! link can escape.
 #![forbid(unsafe_code)]
 
-use std::collections::HashMap;
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use swarm_build_context::scan::read_error;
-use swarm_build_context::{Entry, Kind, file_digest};
+use swarm_build_context::{Entry, Kind};
 use swarm_client::build::context::BuildContext;
 use swarm_client::build::{BuildOptions, FileRequest};
 use swarm_git::protocol::{Channel, OmittedPath};
@@ -17,22 +15,32 @@ use swarm_git_sandbox::confinement::CHECKOUT_DIR;
 use swarm_stack_source::SourceError;
 use swarm_stack_source::protocol::{ContextHeader, ContextRequest};
 
+use crate::digests::Digests;
+
 /// Maximum length of a frame with file contents, in bytes.
 const MAX_CHUNK_LEN: usize = 64 << 10;
 
 /// The build contexts of the checkout.
 ///
-/// Each commit is checked out afresh, so its timestamps do not show what has changed. Files are
-/// identified by their digests instead.
-#[derive(Default)]
+/// Files are identified by their digests, which unlike timestamps are the same in a new checkout and
+/// on another leader.
 pub struct Contexts {
-    /// Digests by absolute path. Services often share a context, and the files never change.
-    digests: HashMap<PathBuf, Vec<u8>>,
+    digests: Digests,
     /// The most recent listing that was sent.
     listed: Option<(BuildContext, Vec<Entry>)>,
 }
 
 impl Contexts {
+    /// Starts with the digests that the previous commit has saved.
+    pub fn load() -> Self {
+        Self { digests: Digests::load(), listed: None }
+    }
+
+    /// Saves the digests of the files that were listed, for the next commit.
+    pub fn save_digests(&self) {
+        self.digests.save();
+    }
+
     /// Returns a digest of the options and of the files in the context, which is independent of the
     /// time of the checkout.
     pub fn input_digest(
@@ -115,19 +123,10 @@ impl Contexts {
         let mut entries = context.list()?;
         for entry in entries.iter_mut().filter(|entry| entry.kind() == Kind::File) {
             entry.version.clear();
-            entry.digest = self.digest(dir.join(entry.relative_path()))?;
+            let path = dir.join(entry.relative_path());
+            entry.digest = self.digests.get(&path).map_err(read_error(&path))?;
         }
         Ok(entries)
-    }
-
-    fn digest(&mut self, path: PathBuf) -> io::Result<Vec<u8>> {
-        if let Some(digest) = self.digests.get(&path) {
-            return Ok(digest.clone());
-        }
-
-        let digest = File::open(&path).and_then(file_digest).map_err(read_error(&path))?;
-        self.digests.insert(path, digest.clone());
-        Ok(digest)
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod checkout;
 mod context;
+mod digests;
 mod sops;
 
 use std::io;
@@ -26,8 +27,8 @@ fn main() -> ExitCode {
         "convert" => || enter_empty().and_then(|()| convert::serve()),
         KEY_SUBCOMMAND => || enter_empty().and_then(|()| sops::serve_key()),
         DECRYPT_SUBCOMMAND => || enter_empty().and_then(|()| sops::serve_decrypt()),
-        RESOLVE_SUBCOMMAND => || fetch::run(RESOLVE_TIMEOUT),
-        CHECKOUT_SUBCOMMAND => checkout::serve,
+        RESOLVE_SUBCOMMAND => || fetch::run(None, RESOLVE_TIMEOUT),
+        CHECKOUT_SUBCOMMAND => || checkout::serve(directory_argument().as_deref()),
         fetch::CHILD_SUBCOMMAND => fetch::serve,
         CLONE_SUBCOMMAND => || clone::run(&destination()?),
         clone::CHILD_SUBCOMMAND => || clone::serve(&destination()?),
@@ -53,6 +54,9 @@ fn main() -> ExitCode {
 }
 
 fn destination() -> io::Result<PathBuf> {
-    let argument = std::env::args_os().nth(2);
-    argument.map(PathBuf::from).ok_or_else(|| io::Error::other("the destination is missing"))
+    directory_argument().ok_or_else(|| io::Error::other("the destination is missing"))
+}
+
+fn directory_argument() -> Option<PathBuf> {
+    std::env::args_os().nth(2).map(PathBuf::from)
 }
