@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod architecture;
+mod baseline;
 mod bench;
 mod book;
 mod chaos;
@@ -52,6 +53,9 @@ usage: cargo xtask COMMAND
   release            Build packages and a static swarmctl for x86_64 and aarch64 in
                      target/dist; takes the flags of package except --bin-dir, and
                      [--arch ARCH] [--profile release|dev]
+  baseline [--bin-dir DIR] [--replace]
+                     Record the schema, state and helper messages of a release, which later
+                     commits must remain compatible with (requires root)
   bench [CASE…] [-- ARGUMENT…]
                      Compare speed and memory with Docker, and update docs/benchmarks.md; or
                      run only some of the cases and groups that --list shows (requires root)
@@ -98,6 +102,7 @@ fn run(args: &[String]) -> Result<()> {
             | "package"
             | "qualify"
             | "release"
+            | "baseline"
             | "bench"
             | "chaos"
             | "conformance"
@@ -123,6 +128,7 @@ fn run(args: &[String]) -> Result<()> {
         "package" => package::run(rest),
         "qualify" => qualify::run(rest),
         "release" => release::run(rest),
+        "baseline" => baseline::run(rest),
         "bench" => bench::run(rest),
         "chaos" => chaos::run(rest),
         "conformance" => conformance::run(rest),

@@ -17,7 +17,7 @@ pub struct Gate {
     pub name: &'static str,
     /// The cluster version that opens the gate.
     pub since: MinorVersion,
-    /// The fields and enum values that the feature adds, such as `ContainerSpec.image`.
+    /// The fields that the feature adds, such as `ContainerSpec.image`.
     pub fields: &'static [&'static str],
     /// Returns whether an object of any kind has one of `fields`. A task spec, for example, occurs
     /// in services, tasks and stack manifests.

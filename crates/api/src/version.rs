@@ -18,7 +18,7 @@ pub fn binary() -> &'static str {
     stamp::read()
 }
 
-/// A version without its patch number, such as `0.1`. Patch releases never change a format, so
+/// A version without its patch number, such as `0.1`. A patch release never adds a feature gate, so
 /// compatibility depends on nothing else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MinorVersion {

@@ -71,6 +71,7 @@ const TOOLS: &[Tool] = &[
         ],
     ),
     tree("browser", &[Python(include_str!("locks/browser.txt"))]),
+    files("buf", &[Conda(&["buf=1.66.0=0"])], &[("bin/buf", "buf")]),
     // Later Debian releases do not have the package.
     tree("cadvisor", &[Debian("bullseye", &["cadvisor"])]),
     files(
