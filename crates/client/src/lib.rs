@@ -147,6 +147,7 @@ use swarm_rpc::history_client::HistoryClient;
 use swarm_rpc::images_client::ImagesClient;
 use swarm_rpc::logs_client::LogsClient;
 use swarm_rpc::node_control_client::NodeControlClient;
+use swarm_rpc::package_distribution_client::PackageDistributionClient;
 use swarm_rpc::scanner_control_client::ScannerControlClient;
 use swarm_rpc::signatures_client::SignaturesClient;
 use swarm_rpc::snapshot_uploads_client::SnapshotUploadsClient;
@@ -301,6 +302,11 @@ impl Client {
     /// Returns a client for the setup of the image scanners.
     pub fn scanner(&self) -> ScannerControlClient<Transport> {
         ScannerControlClient::new(self.transport.clone())
+    }
+
+    /// Returns a client that copies the packages of an upgrade to the nodes.
+    pub fn packages(&self) -> PackageDistributionClient<Transport> {
+        PackageDistributionClient::new(self.transport.clone())
     }
 
     /// Returns a client for network diagnostics.

@@ -66,7 +66,7 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Cluster(ClusterCommand),
-    /// Manage the cluster, including snapshots and recovery
+    /// Manage the cluster, including upgrades, snapshots and recovery
     #[command(subcommand, name = "cluster", alias = "swarm")]
     ClusterGroup(ClusterGroupCommand),
     /// Manage nodes

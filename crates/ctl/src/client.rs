@@ -24,6 +24,8 @@ use crate::output;
 
 /// Maximum time that a long-running command waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum duration of the checks before an upgrade.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Connection to a daemon.
 #[derive(Clone)]
@@ -115,6 +117,11 @@ impl Client {
     pub fn with_registry_timeout(&self) -> Self {
         let timeout = 3 * swarm_api::registry_content::STORAGE_TIMEOUT;
         Client { daemon: self.daemon.clone().with_attempt_timeout(timeout), ..self.clone() }
+    }
+
+    /// Returns a client for requests that check all nodes before an upgrade.
+    pub fn with_upgrade_timeout(&self) -> Self {
+        Client { daemon: self.daemon.clone().with_attempt_timeout(UPGRADE_TIMEOUT), ..self.clone() }
     }
 
     /// Returns the daemon's version and its node and cluster information.

@@ -197,7 +197,8 @@ pub struct Args {
     pub command: Option<Command>,
 }
 
-/// Commands that do not require a running daemon. The hidden ones are invoked through swarmctl.
+/// Commands that do not require a running daemon. The hidden ones are invoked by swarmctl or the
+/// daemon.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Recover a cluster on this node
@@ -206,12 +207,27 @@ pub enum Command {
     /// Display the contents of a snapshot
     #[command(hide = true)]
     Inspect(InspectArgs),
+    /// Install a release for `cluster upgrade`, and restore the previous one if it fails
+    #[command(hide = true)]
+    Installer(InstallerArgs),
     /// Stop all containers for a host shutdown. They start again with the next daemon, according to
     /// their restart policy
     Shutdown,
     /// Block connections from the tasks of operators to this host until the daemon has started. Run
     /// it at boot, before the network is configured
     ProtectHost,
+}
+
+/// Arguments of `installer`.
+#[derive(Debug, clap::Args)]
+pub struct InstallerArgs {
+    /// Directory that contains the job
+    pub dir: PathBuf,
+    /// PID of the daemon, unless it runs under systemd
+    pub daemon_pid: Option<i32>,
+    /// Arguments with which to restart that daemon
+    #[arg(last = true)]
+    pub daemon_args: Vec<std::ffi::OsString>,
 }
 
 /// Options for `recover`.

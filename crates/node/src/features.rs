@@ -22,6 +22,7 @@ use swarm_registry::{EngineRegistry, ImageRegistry, Registry};
 use swarm_trust::node_admission::{self, PolicyLocation};
 use swarm_trust::scanner::ScannerHost;
 use swarm_trust::{CosignKeys, EngineScanner, EngineVerifier, ImageVerifier, ManagerSource, Trust};
+use swarm_upgrade::Upgrade;
 use tokio::sync::watch;
 
 use crate::host::Host;
@@ -29,14 +30,16 @@ use crate::membership::Membership;
 
 /// Returns the features, in the order in which their write checks run.
 pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>> {
+    let snapshot_dir = systems.snapshot_dir;
     vec![
         Box::new(Ingress::new(Arc::new(RemoteAcmeServer))),
-        Box::new(Backup::new(env, systems.backups, systems.repositories, systems.snapshot_dir)),
+        Box::new(Backup::new(env, systems.backups, systems.repositories, snapshot_dir.clone())),
         Box::new(Trust::new(env, systems.verifier, Arc::new(CosignKeys), systems.scanner)),
         Box::new(Registry::new(env, systems.registries)),
         Box::new(Gitops::new(systems.syncer)),
         Box::new(Notifications::new(systems.webhooks)),
         Box::new(History::new(env)),
+        Box::new(Upgrade::new(env, snapshot_dir)),
     ]
 }
 

@@ -56,7 +56,7 @@ use swarm_logging::{FlushGuard, Log};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{Args, Command};
+use crate::args::{Args, Command, InstallerArgs};
 use crate::config::running::RunningConfig;
 use crate::config::{CommandLine, Config};
 
@@ -82,6 +82,10 @@ pub fn main() -> ExitCode {
     }
 
     let _flush = FlushGuard;
+    if let Some(Command::Installer(options)) = &command_line.flags.command {
+        return exit_code(run_installer(&command_line.flags, options));
+    }
+
     let (config, log) = match configure(&command_line) {
         Ok(Some(configured)) => configured,
         Ok(None) => return ExitCode::SUCCESS,
@@ -100,7 +104,7 @@ pub fn main() -> ExitCode {
     match &args.command {
         Some(Command::Recover(options)) => return exit_code(recover::run(args, options)),
         Some(Command::Inspect(options)) => return exit_code(recover::inspect::run(args, options)),
-        Some(Command::Shutdown | Command::ProtectHost) | None => {}
+        Some(Command::Shutdown | Command::ProtectHost | Command::Installer(_)) | None => {}
     }
 
     let running = RunningConfig::new(command_line, &config, log);
@@ -136,6 +140,16 @@ fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Log)>
     let filter = logging::parse_filter(&args.log_level, args.debug)?;
     let log = logging::start(filter, args.log_format).context("failed to start logging")?;
     Ok(Some((config, log)))
+}
+
+/// Runs the installer. It ignores the configuration file, which may have been edited for the new
+/// version already.
+fn run_installer(flags: &Args, options: &InstallerArgs) -> anyhow::Result<()> {
+    let filter = logging::parse_filter(&flags.log_level, flags.debug)?;
+    let _log = logging::start(filter, flags.log_format).context("failed to start logging")?;
+
+    let process = options.daemon_pid.map(|pid| (pid, options.daemon_args.clone()));
+    Ok(swarm_upgrade::node::run_installer(&options.dir, process)?)
 }
 
 fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {

@@ -5,11 +5,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::cgroup;
 use crate::error::LabError;
@@ -18,7 +19,7 @@ use crate::host;
 use crate::layout::{HOST_RUN_DIR, Layout, MAX_SOCKET_PATH, SOCKET_FILE};
 use crate::process::{self, wait_until};
 use crate::record::{HostRecord, LabRecord};
-use crate::tool::spawn_error;
+use crate::tool::{run, spawn_error};
 
 /// Timeouts for daemon startup, exit after SIGTERM, and exit after SIGKILL.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,6 +43,14 @@ const LAUNCH_SCRIPT: &str = r#"[ -z "$1" ] || echo $$ > "$1"
 echo $$ > "$2.new" && mv "$2.new" "$2"
 shift 2
 exec "$@"
+"#;
+
+/// Installs the archive `$1` with the root directory `$2`.
+const INSTALL_SCRIPT: &str = r#"set -e
+mkdir -p "$2/unpacked"
+tar --strip-components=1 -xf "$1" -C "$2/unpacked"
+DESTDIR=$2 PREFIX=/usr/local sh "$2/unpacked/install.sh"
+rm -r "$2/unpacked"
 "#;
 
 /// Validates that the daemon binary is executable and that the control socket paths are not too
@@ -75,15 +84,28 @@ pub(crate) fn validate(record: &LabRecord, layout: &Layout) -> Result<(), LabErr
 /// Returns the PID of the daemon if it is running.
 pub(crate) fn running_pid(layout: &Layout, host: &str) -> Option<i32> {
     let pid = read_pid(&layout.pid_file(host))?;
+    if is_running_on_host(layout, host, pid) {
+        return Some(pid);
+    }
 
+    // `cluster upgrade` replaces the daemon without the lab, but only in an installation.
+    if !layout.install_root(host).exists() {
+        return None;
+    }
+    let stream = UnixStream::connect(layout.socket_path(host)).ok()?;
+    let pid = getsockopt(&stream, sockopt::PeerCredentials).ok()?.pid();
+    is_running_on_host(layout, host, pid).then_some(pid)
+}
+
+fn is_running_on_host(layout: &Layout, host: &str, pid: i32) -> bool {
     // The PID file remains after a crash or a reboot, so the PID may belong to an unrelated process
     // by now. Only a process in the host's mount namespace can be the daemon.
     let pin = layout.namespace_pin(host, "mount");
-    let namespace = process::namespace_inode(pid, "mnt")?;
+    let namespace = process::namespace_inode(pid, "mnt");
     let is_on_host =
-        crate::mounts::is_pinned_namespace(&pin) && process::inode(&pin) == Some(namespace);
+        crate::mounts::is_pinned_namespace(&pin) && namespace.is_some() && process::inode(&pin) == namespace;
 
-    (is_on_host && process::is_alive(pid)).then_some(pid)
+    is_on_host && process::is_alive(pid)
 }
 
 fn read_pid(pid_file: &Path) -> Option<i32> {
@@ -102,6 +124,11 @@ pub(crate) fn start(
     remove_if_exists(&pid_file)?;
     remove_if_exists(&layout.socket_path(name))?;
 
+    let program = match &record.archive {
+        Some(archive) => install(archive, &layout.install_root(name))?,
+        None => record.swarmd.clone(),
+    };
+
     let log_path = layout.log_path(name);
     let log = open_log(&log_path)?;
     let stderr = log.try_clone().map_err(LabError::with_path("open", &log_path))?;
@@ -112,7 +139,7 @@ pub(crate) fn start(
         .args(["setsid", "--fork", "sh", "-c", LAUNCH_SCRIPT, "swarmd"])
         .arg(procs_file.unwrap_or_default())
         .arg(&pid_file)
-        .arg(&record.swarmd)
+        .arg(program)
         .args(daemon_args(layout, host))
         .args(&record.arguments)
         .env_remove("SWARM_HOST")
@@ -133,6 +160,15 @@ pub(crate) fn start(
         pid.is_some()
     });
     pid.ok_or_else(|| exit_error(layout, name))
+}
+
+/// Installs `archive` below `root` unless a version is there already, and returns the daemon's path.
+fn install(archive: &Path, root: &Path) -> Result<PathBuf, LabError> {
+    let program = root.join("usr/local/bin/swarmd");
+    if !program.exists() {
+        run(Command::new("sh").args(["-c", INSTALL_SCRIPT, "install"]).arg(archive).arg(root), "")?;
+    }
+    Ok(program)
 }
 
 fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {

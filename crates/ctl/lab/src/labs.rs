@@ -36,6 +36,8 @@ pub struct LabOptions {
     pub workers: u8,
     /// Absolute path to the `swarmd` binary.
     pub swarmd: PathBuf,
+    /// Absolute path to a release archive. Each host installs it, and runs that instead of `swarmd`.
+    pub archive: Option<PathBuf>,
     /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
     /// Absolute path to the `swarmctl` binary, which delays packets for the `delay` fault.
@@ -50,6 +52,9 @@ impl LabOptions {
     /// Adds the hosts and sites that `record` does not have yet.
     fn extend(&self, record: &mut LabRecord) -> Result<(), LabError> {
         record.swarmd.clone_from(&self.swarmd);
+        if self.archive.is_some() {
+            record.archive.clone_from(&self.archive);
+        }
         record.swarmctl.clone_from(&self.swarmctl);
         record.arguments.clone_from(&self.arguments);
 

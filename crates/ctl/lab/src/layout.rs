@@ -101,6 +101,11 @@ impl Layout {
         self.host_dir(host).join("state")
     }
 
+    /// Returns the `DESTDIR` of a host that installs a release archive.
+    pub(crate) fn install_root(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("root")
+    }
+
     /// Returns the directory mounted at [`HOST_RUN_DIR`] inside the host.
     pub(crate) fn run_dir(&self, host: &str) -> PathBuf {
         self.host_dir(host).join("run")

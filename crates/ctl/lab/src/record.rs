@@ -51,6 +51,9 @@ pub(crate) struct LabRecord {
     pub subnet: Ipv4Net,
     /// Path to the daemon binary.
     pub swarmd: PathBuf,
+    /// Release archive that a host installs before its first start, to run instead of `swarmd`.
+    #[serde(default)]
+    pub archive: Option<PathBuf>,
     /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
     pub hosts: Vec<HostRecord>,
@@ -74,6 +77,7 @@ impl LabRecord {
             name: name.to_owned(),
             subnet,
             swarmd: swarmd.to_owned(),
+            archive: None,
             arguments: arguments.to_vec(),
             hosts: Vec::new(),
             sites: Vec::new(),

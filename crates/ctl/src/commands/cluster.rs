@@ -21,6 +21,7 @@ mod support_bundle;
 mod unlock;
 mod unlock_key;
 mod update;
+mod upgrade;
 mod what_if;
 
 use anyhow::Result;
@@ -78,6 +79,8 @@ pub enum ClusterGroupCommand {
     /// Manage snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Upgrade all nodes to a signed release, without restarting tasks
+    Upgrade(upgrade::UpgradeFlags),
     /// Recover a cluster offline from a snapshot or a manager's state directory
     Recover(recover::RecoverFlags),
     /// Set the manager addresses of this node after all managers have moved
@@ -91,6 +94,7 @@ impl ClusterGroupCommand {
             Self::Cluster(command) => command.run(target).await,
             Self::SetManagers(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Snapshot(command) => command.run(target).await,
+            Self::Upgrade(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Recover(flags) => flags.run(),
         }
     }

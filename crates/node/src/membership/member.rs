@@ -52,10 +52,11 @@ use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Services available to other nodes even if this node is not a manager.
-const PEER_SERVICES: [&str; 5] = [
+const PEER_SERVICES: [&str; 6] = [
     "/swarm.v1.Peer/",
     "/swarm.v1.ManagerDiscovery/",
     "/swarm.v1.NodeEngine/",
+    "/swarm.v1.NodeUpgrade/",
     "/swarm.v1.RegistryStorage/",
     "/swarm.v1.VolumeData/",
 ];
@@ -242,6 +243,7 @@ impl Member {
                 host.engine.clone(),
                 agent.session(),
             ))
+            .add_service(swarm_upgrade::node::server(host.state_dir.upgrade_dir(), agent.session()))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
 
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone())

@@ -10,8 +10,9 @@ use tonic::codegen::http::Request;
 
 /// Path prefix of the RPCs that keep a node's session alive.
 const SESSION_PATH_PREFIX: &str = "/swarm.v1.Dispatcher/";
-/// Paths of the RPCs that carry bulk data: volume moves and reverse connections.
-const TRANSFER_PATHS: [&str; 3] = [
+/// Paths of the RPCs that carry bulk data: packages, volume moves and reverse connections.
+const TRANSFER_PATHS: [&str; 4] = [
+    "/swarm.v1.NodeUpgrade/StorePackage",
     "/swarm.v1.VolumeData/Transfer",
     "/swarm.v1.ReverseConnections/Dial",
     "/swarm.v1.ReverseConnections/Accept",

@@ -85,6 +85,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-tests",
     "swarm-traces",
     "swarm-tui",
+    "swarm-upgrade",
     "swarm-volume",
     "swarm-web-ui",
 ];

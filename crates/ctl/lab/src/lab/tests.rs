@@ -65,6 +65,7 @@ impl Fixture {
             managers,
             workers,
             swarmd: self.dir.path().join("swarmd"),
+            archive: None,
             arguments: vec!["--marker".into()],
             swarmctl: PathBuf::new(),
             sites: Vec::new(),

@@ -28,6 +28,9 @@ pub struct UpFlags {
     /// Path to the daemon binary (default: swarmd next to swarmctl)
     #[arg(long, value_name = "PATH")]
     swarmd: Option<PathBuf>,
+    /// Install this release archive on each host separately, so that the lab can be upgraded
+    #[arg(long, value_name = "ARCHIVE", conflicts_with = "swarmd")]
+    install: Option<PathBuf>,
     /// Start the hosts without forming a cluster
     #[arg(long)]
     no_cluster: bool,
@@ -58,6 +61,7 @@ impl UpFlags {
             managers: self.managers,
             workers: self.workers,
             swarmd: daemon_path(self.swarmd.as_deref())?,
+            archive: self.install.as_deref().map(archive_path).transpose()?,
             arguments: Vec::new(),
             swarmctl: std::env::current_exe()?,
             sites,
@@ -111,6 +115,10 @@ impl UpFlags {
         output::line("  list nodes: swarmctl node ls")?;
         Ok(output::line(format_args!("  remove:     swarmctl lab down{name_flag}"))?)
     }
+}
+
+fn archive_path(path: &Path) -> Result<PathBuf> {
+    path.canonicalize().with_context(|| format!("failed to read {}", path.display()))
 }
 
 /// Returns the absolute path of the daemon binary.

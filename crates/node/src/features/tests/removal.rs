@@ -12,7 +12,7 @@ use super::*;
 const MISSING: &str = "build of swarmd does not include";
 
 /// One RPC of each feature.
-const RPCS: [(&str, &str); 7] = [
+const RPCS: [(&str, &str); 8] = [
     ("ingress", "/swarm.v1.Ingress/ListRoutes"),
     ("backup", "/swarm.v1.Backups/ListBackups"),
     ("trust", "/swarm.v1.Trust/ListTrustKeys"),
@@ -20,6 +20,7 @@ const RPCS: [(&str, &str); 7] = [
     ("gitops", "/swarm.v1.Gitops/SyncStack"),
     ("notifications", "/swarm.v1.Notifications/ListNotificationTargets"),
     ("history", "/swarm.v1.History/ListEvents"),
+    ("upgrade", "/swarm.v1.Upgrades/GetUpgrade"),
 ];
 
 /// Deploys a stack whose service was edited with `change`.
@@ -110,4 +111,9 @@ async fn manager_works_without_notifications() {
 #[tokio::test]
 async fn manager_works_without_history() {
     assert_only_missing("history").await;
+}
+
+#[tokio::test]
+async fn manager_works_without_upgrade() {
+    assert_only_missing("upgrade").await;
 }

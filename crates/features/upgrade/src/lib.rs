@@ -1,0 +1,25 @@
+//! Upgrades the daemons of a cluster to a signed release, and reverses that. See
+//! `docs/design/upgrades.md`.
+//!
+//! On the leader:
+//!
+//! - `control`: the RPCs of `swarmctl cluster upgrade`. `distribution`: copies packages to nodes.
+//! - `plan`: the preconditions and the order of the nodes. `health`: the conditions that an
+//!   upgraded node must meet. Both are pure.
+//! - `controller`: carries out the plan, with the calls in `remote`.
+//!
+//! On every node, [`node`] verifies, stores and installs packages.
+#![forbid(unsafe_code)]
+
+mod control;
+mod controller;
+mod distribution;
+mod feature;
+mod health;
+pub mod node;
+mod plan;
+mod problems;
+mod remote;
+mod transfer;
+
+pub use feature::Upgrade;

@@ -1,0 +1,24 @@
+//! The part of an upgrade that runs on every node.
+//!
+//! The daemon (`service`) verifies packages and keeps them in `store`. The installation itself is
+//! the work of a second process (`installer`), a copy of the running daemon's binary, which still
+//! works if the new version does not.
+//!
+//! - `admission`: the versions that a manager may request.
+//! - `installation`: the package formats. `daemon`: restarts, with or without systemd.
+//! - `command`: runs the programs that those two need.
+//!
+//! Only `service` is asynchronous.
+
+mod admission;
+mod command;
+mod daemon;
+mod error;
+mod installation;
+mod installer;
+mod service;
+mod store;
+
+pub use error::NodeError;
+pub use installer::run_installer;
+pub use service::server;
