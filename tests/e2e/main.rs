@@ -121,6 +121,7 @@ mod third_party_images;
 mod top;
 mod ui;
 mod update;
+mod upgrade;
 mod userns;
 mod versions;
 mod volume_plugins;

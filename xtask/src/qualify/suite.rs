@@ -37,6 +37,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "recipes", uses_seed: false, run: run_recipes },
     Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
+    Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -125,6 +126,10 @@ fn run_network_policy(release: &Release, seed: u64) -> Result<()> {
     let mut command = test_command(release, "network_policy::", &[])?;
     command.env("SWARM_POLICY_ROUNDS", NETWORK_POLICY_ROUNDS.to_string());
     process::run(command.env("SWARM_POLICY_SEED", seed.to_string()))
+}
+
+fn run_upgrade(release: &Release, _: u64) -> Result<()> {
+    run_tests(release, "upgrade::", &[])
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

@@ -39,13 +39,19 @@ pub fn select(tests: &[Test<'_>], filters: &[String]) -> Result<Selection> {
 
     let mut selection = Selection::default();
     for test in tests {
-        if filters.is_empty() && test.needs.tools.iter().any(|t| QUALIFICATION_ONLY.contains(t)) {
+        if filters.is_empty() && is_for_qualification(test) {
             selection.deferred.push(test.name.clone());
         } else if filters.is_empty() || filters.iter().any(|filter| matches(test, filter)) {
             selection.add(test);
         }
     }
     Ok(selection)
+}
+
+/// Returns whether a test is too slow for CI, which its module says, or needs a tool that CI lacks.
+fn is_for_qualification(test: &Test<'_>) -> bool {
+    test.name.contains("::qualification::")
+        || test.needs.tools.iter().any(|tool| QUALIFICATION_ONLY.contains(tool))
 }
 
 fn matches(test: &Test<'_>, filter: &str) -> bool {
@@ -125,6 +131,11 @@ mod tests {
             "differential::pulls_survive_the_registry_faults_that_docker_survives",
             "differential::routes_forward_what_nginx_or_traefik_forwards",
             "differential::services_that_docker_rejects_are_rejected",
+            "upgrade::qualification::failed_checks_change_nothing",
+            "upgrade::qualification::node_without_traffic_reinstalls_the_old_version",
+            "upgrade::qualification::ten_nodes_upgrade_within_two_minutes",
+            "upgrade::qualification::upgrade_resumes_after_a_leader_change_and_a_power_failure",
+            "upgrade::qualification::upgrade_rollback_upgrade_and_finalize_lose_no_request",
             "volumes::recipes::documented_recipes_restore_a_consistent_database",
             "volumes::recipes::etcd::keeps_its_quorum_through_backups_and_drains",
             "volumes::standby::qualification::databases_fail_over_on_ext4",

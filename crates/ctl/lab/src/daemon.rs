@@ -102,8 +102,9 @@ fn is_running_on_host(layout: &Layout, host: &str, pid: i32) -> bool {
     // by now. Only a process in the host's mount namespace can be the daemon.
     let pin = layout.namespace_pin(host, "mount");
     let namespace = process::namespace_inode(pid, "mnt");
-    let is_on_host =
-        crate::mounts::is_pinned_namespace(&pin) && namespace.is_some() && process::inode(&pin) == namespace;
+    let is_on_host = crate::mounts::is_pinned_namespace(&pin)
+        && namespace.is_some()
+        && process::inode(&pin) == namespace;
 
     is_on_host && process::is_alive(pid)
 }

@@ -209,7 +209,9 @@ async fn save_snapshot(
 
     match schedule::save_to(&target.replica, &context.clock, view, target.dir.clone()).await {
         Ok(path) => Ok(format!("{name}:{}", path.display())),
-        Err(error) => Err(ApiError::Conflict(format!("{name}: failed to save a snapshot: {error}"))),
+        Err(error) => {
+            Err(ApiError::Conflict(format!("{name}: failed to save a snapshot: {error}")))
+        }
     }
 }
 
@@ -244,7 +246,8 @@ async fn finalize(
         if !upgrade.is_rollback && tx.view().all::<Node>().all(is_reached) {
             upgrade.set_state(UpgradeState::Finalized);
             upgrade.error.clear();
-        } else if upgrade.from_version.parse::<MinorVersion>() != Ok(target) || upgrade.is_rollback {
+        } else if upgrade.from_version.parse::<MinorVersion>() != Ok(target) || upgrade.is_rollback
+        {
             cluster.upgrade = None;
         }
         tx.update(cluster)?;

@@ -200,7 +200,8 @@ impl Rollout {
 
         let mut client = NodeUpgradeClient::new(channel.clone());
         let request = InstallReleaseRequest { install: Some(subject.install.clone()) };
-        let response = match call_peer(remote::CALL_TIMEOUT, client.install_release(request)).await {
+        let response = match call_peer(remote::CALL_TIMEOUT, client.install_release(request)).await
+        {
             Ok(response) => response,
             Err(error) if remote::is_rejection(&error) => {
                 return Progress::Finished(Err(remote::describe(&error)));
@@ -222,7 +223,9 @@ impl Rollout {
             InstallPhase::RevertFailed => {
                 Progress::Finished(Err(format!("{error}; reinstall swarmd on the node manually")))
             }
-            InstallPhase::Verifying => Progress::Pending(self.verify(channel, &subject, &response).await),
+            InstallPhase::Verifying => {
+                Progress::Pending(self.verify(channel, &subject, &response).await)
+            }
             InstallPhase::Installing | InstallPhase::Installed | InstallPhase::Reverting => {
                 Progress::Pending("the installation did not finish".into())
             }

@@ -238,7 +238,9 @@ pub(crate) fn next_step(
 
     let step = try_next_step(upgrade, members);
     let reason = match step {
-        Err(blockers) => format!("not all nodes are ready and reachable ({})", list_names(&blockers)),
+        Err(blockers) => {
+            format!("not all nodes are ready and reachable ({})", list_names(&blockers))
+        }
         Ok(Step::TransferLeadership(_)) if stalled_for >= STALL_TIMEOUT => {
             "no other manager took over the leadership".to_owned()
         }

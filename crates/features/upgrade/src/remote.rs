@@ -116,9 +116,10 @@ async fn probe(channel: Channel, network: &Network, expected: Vec<&Member>) -> R
     let request = ProbeNetworkRequest { network_id: network.id.clone(), refresh: true };
     let mut client = PeerClient::new(channel);
 
-    let response = call_peer(CALL_TIMEOUT, client.probe_network(request)).await.map_err(|error| {
-        format!("failed to probe network {name}: {}", sanitized(&error.to_string()))
-    })?;
+    let response =
+        call_peer(CALL_TIMEOUT, client.probe_network(request)).await.map_err(|error| {
+            format!("failed to probe network {name}: {}", sanitized(&error.to_string()))
+        })?;
     check_paths(&response.probe_result.unwrap_or_default().paths, &expected)
         .map_err(|peers| format!("no traffic passes to {peers} on network {name}"))
 }

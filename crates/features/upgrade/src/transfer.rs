@@ -38,8 +38,9 @@ pub(crate) async fn receive_content(
     file: &File,
     size: u64,
 ) -> Result<(), Status> {
-    let write_error =
-        |error: io::Error| Status::failed_precondition(format!("failed to store a package: {error}"));
+    let write_error = |error: io::Error| {
+        Status::failed_precondition(format!("failed to store a package: {error}"))
+    };
     let mut file = tokio::fs::File::from_std(file.try_clone().map_err(write_error)?);
 
     let mut received = 0;
@@ -65,7 +66,10 @@ async fn next_chunk(chunks: &mut Streaming<PackageChunk>) -> Result<Option<Packa
 
 /// Returns the messages for `file`, which several streams can share. A read error ends the stream
 /// early, which the recipient detects.
-pub(crate) fn send(header: PackageHeader, file: Arc<File>) -> impl Stream<Item = PackageChunk> + Send {
+pub(crate) fn send(
+    header: PackageHeader,
+    file: Arc<File>,
+) -> impl Stream<Item = PackageChunk> + Send {
     let first = PackageChunk { header: Some(header), content: Vec::new() };
     let rest = stream::unfold(0, move |offset| read_chunk(file.clone(), offset));
     stream::iter([first]).chain(rest)

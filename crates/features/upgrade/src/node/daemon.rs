@@ -103,7 +103,9 @@ fn installer_unit(store: &Store) -> String {
 /// The daemon, from the view of the installer.
 pub(super) enum Daemon {
     /// With the PID that the unit had when it was last looked at.
-    Unit { pid: Option<u32> },
+    Unit {
+        pid: Option<u32>,
+    },
     Process(DaemonProcess),
 }
 

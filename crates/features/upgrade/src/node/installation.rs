@@ -25,7 +25,10 @@ enum Method {
     Deb,
     Rpm,
     /// With the values of `DESTDIR` and `PREFIX`. The first is empty except in a lab or a chroot.
-    Tar { root: String, prefix: String },
+    Tar {
+        root: String,
+        prefix: String,
+    },
 }
 
 impl Installation {
@@ -64,7 +67,8 @@ impl Installation {
             Method::Tar { .. } => (Format::Tar, "tar"),
         };
         let package = release.package(std::env::consts::ARCH, format);
-        package.ok_or_else(|| NodeError::NoPackage { version: release.version.clone(), format: name })
+        package
+            .ok_or_else(|| NodeError::NoPackage { version: release.version.clone(), format: name })
     }
 
     /// Returns the path to pass to [`Self::install`]. An archive is extracted into `dir` for that.
@@ -95,7 +99,10 @@ impl Installation {
             }
             Method::Tar { root, prefix } => {
                 installer = Command::new("sh");
-                installer.arg(unpacked.join("install.sh")).env("DESTDIR", root).env("PREFIX", prefix);
+                installer
+                    .arg(unpacked.join("install.sh"))
+                    .env("DESTDIR", root)
+                    .env("PREFIX", prefix);
             }
         }
         command::run(&mut installer).map(drop)
@@ -107,7 +114,8 @@ impl Installation {
         let Method::Tar { root, prefix } = &self.method else {
             // Only the package manager knows its files, and rpm does not sync them.
             let filesystem = File::open(dir).map_err(NodeError::io("open", dir))?;
-            return rustix::fs::syncfs(filesystem).map_err(|e| NodeError::io("sync", dir)(e.into()));
+            return rustix::fs::syncfs(filesystem)
+                .map_err(|e| NodeError::io("sync", dir)(e.into()));
         };
 
         let list = PathBuf::from(format!("{root}{prefix}/{FILE_LIST}"));

@@ -113,7 +113,11 @@ fn install(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> Result<
     host.sync()
 }
 
-fn wait_for_verdict(store: &Store, attempt_id: &str, host: &mut impl Host) -> Result<(), NodeError> {
+fn wait_for_verdict(
+    store: &Store,
+    attempt_id: &str,
+    host: &mut impl Host,
+) -> Result<(), NodeError> {
     for _ in 0..VERDICT_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
         host.sleep(POLL_INTERVAL);
         if host.has_daemon_exited() {

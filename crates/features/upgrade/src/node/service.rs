@@ -126,7 +126,12 @@ impl NodeUpgrade for NodeUpgradeService {
         transfer::receive_content(&mut chunks, &upload.file, upload.package.size).await?;
 
         let commit = move |local: &Local| {
-            local.store.commit_release(&upload.signed, &upload.version, &upload.package, &upload.file)
+            local.store.commit_release(
+                &upload.signed,
+                &upload.version,
+                &upload.package,
+                &upload.file,
+            )
         };
         drop(blocking(local, commit).await?);
         Ok(Response::new(StorePackageResponse {}))

@@ -95,7 +95,8 @@ impl Store {
         let kept: Vec<PathBuf> = kept.iter().flatten().map(|v| self.release_dir(v)).collect();
 
         let Ok(entries) = fs::read_dir(self.dir.join("releases")) else { return Ok(()) };
-        for path in entries.flatten().map(|entry| entry.path()).filter(|path| !kept.contains(path)) {
+        for path in entries.flatten().map(|entry| entry.path()).filter(|path| !kept.contains(path))
+        {
             swarm_disk::remove_tree(&path).map_err(NodeError::io("remove", &path))?;
         }
         Ok(())

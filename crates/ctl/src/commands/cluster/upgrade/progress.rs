@@ -53,7 +53,9 @@ pub async fn follow(client: &Client, id: &str) -> Result<()> {
 fn print_result(upgrade: &ClusterUpgrade) -> Result<()> {
     output::line(format_args!("All nodes run {}.", upgrade.to_version))?;
     if !upgrade.is_rollback {
-        output::line("Run 'swarmctl cluster upgrade finalize' when you no longer need a rollback.")?;
+        output::line(
+            "Run 'swarmctl cluster upgrade finalize' when you no longer need a rollback.",
+        )?;
     }
     Ok(())
 }

@@ -78,7 +78,9 @@ impl Plan {
     pub fn print_dry_run(&self) -> Result<()> {
         let CheckUpgradeResponse { from_version, to_version, batches, missing_packages } =
             &self.checked;
-        output::line(format_args!("The cluster can be upgraded from {from_version} to {to_version}."))?;
+        output::line(format_args!(
+            "The cluster can be upgraded from {from_version} to {to_version}."
+        ))?;
 
         for package in missing_packages {
             output::line(format_args!("Would copy {}", describe(package)))?;

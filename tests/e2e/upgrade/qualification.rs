@@ -1,0 +1,132 @@
+//! The slow scenarios, which `cargo xtask qualify upgrade` runs.
+
+use std::time::{Duration, Instant};
+
+use support::{eventually, eventually_within};
+
+use super::{Fixture, assert_fails};
+
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(180);
+
+impl Fixture {
+    /// Waits until the status, as `node` reports it, has a line with all of the `words`.
+    fn wait_for_status(&self, node: &str, words: &[&str]) {
+        eventually_within(UPGRADE_TIMEOUT, &format!("the status has {words:?}"), || {
+            let status = self.cluster.ctl(node, &["cluster", "upgrade", "status"]).stdout;
+            let is_found = status.lines().any(|line| words.iter().all(|word| line.contains(word)));
+            if is_found { Ok(()) } else { Err(status) }
+        });
+    }
+
+    fn start_upgrade(&self) {
+        self.run(&["--detach", self.releases.working().to_str().unwrap()]).ok();
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
+    let fixture = Fixture::new(3, 2, &[]);
+    let releases = &fixture.releases;
+    let release = releases.working();
+
+    fixture.without_disruption(|| {
+        fixture.upgrade(&release).ok();
+        fixture.assert_versions(&releases.new_version);
+
+        fixture.run(&["rollback"]).ok();
+        fixture.assert_versions(&releases.old_version);
+
+        fixture.upgrade(&release).ok();
+        fixture.run(&["finalize"]).ok();
+        assert_fails(fixture.run(&["rollback"]), "was finalized");
+        fixture.assert_versions(&releases.new_version);
+    });
+    fixture.wait_for_status("m1", &["Upgrade from", "finalized"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn failed_checks_change_nothing() {
+    let fixture = Fixture::new(1, 1, &["--disk-size", "256"]);
+    let Fixture { cluster, releases, .. } = &fixture;
+    let release = releases.working();
+    let daemons = || ["m1", "w1"].map(|node| cluster.lab().start(node).unwrap());
+    let before = daemons();
+
+    let plan = fixture.run(&["--dry-run", release.to_str().unwrap()]).ok();
+    assert!(plan.contains("Step 1: m1\nStep 2: w1"), "{plan}");
+    assert_fails(fixture.upgrade(&releases.forged()), "signature");
+    assert_fails(fixture.upgrade(&releases.skipping()), "too new");
+    assert_fails(fixture.run(&["rollback"]), "no upgrade");
+
+    cluster.lab_command("fault", &["full-disk", "w1"]).ok();
+    assert_fails(fixture.upgrade(&release), "w1: not enough disk space");
+
+    cluster.lab_command("cut", &["w1"]).ok();
+    eventually("w1 is down", || {
+        let nodes = cluster.ctl("m1", &["node", "ls"]).ok();
+        if nodes.contains("Down") { Ok(()) } else { Err(nodes) }
+    });
+    assert_fails(fixture.upgrade(&release), "reachable (w1)");
+
+    assert_eq!(daemons(), before);
+    assert!(fixture.nodes.iter().all(|node| !cluster.state_dir(node).join("upgrade").exists()));
+    assert!(!fixture.run(&["status"]).ok().contains("Upgrade from"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn node_without_traffic_reinstalls_the_old_version() {
+    let fixture = Fixture::new(1, 1, &[]);
+    let containers = fixture.cluster.container_pids();
+
+    assert_fails(fixture.upgrade(&fixture.releases.isolating()), "m1: no traffic passes to w1");
+
+    fixture.assert_versions(&fixture.releases.old_version);
+    fixture.wait_for_mesh();
+    assert_eq!(fixture.cluster.container_pids(), containers);
+    let doctor = fixture.cluster.ctl("m1", &["doctor"]);
+    assert!(doctor.stdout.contains("no traffic passes to w1"), "{doctor:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn upgrade_resumes_after_a_leader_change_and_a_power_failure() {
+    let fixture = Fixture::new(3, 1, &[]);
+    let lab = fixture.cluster.lab();
+    fixture.start_upgrade();
+
+    fixture.wait_for_status("m1", &["m2", "verifying"]);
+    lab.kill("m1").unwrap();
+    eventually("another manager leads", || match fixture.cluster.leader("m3")? {
+        leader if leader == "m1" => Err(leader),
+        _ => Ok(()),
+    });
+    lab.start("m1").unwrap();
+
+    // This also kills the installer.
+    fixture.wait_for_status("m3", &["w1", "verifying"]);
+    lab.power_off("w1").unwrap();
+    lab.up(&|_| {}).unwrap();
+
+    fixture.wait_for_status("m3", &["Upgrade from", "completed"]);
+    fixture.assert_versions(&fixture.releases.new_version);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn ten_nodes_upgrade_within_two_minutes() {
+    let fixture = Fixture::new(3, 7, &[]);
+    let release = fixture.releases.working();
+
+    fixture.without_disruption(|| {
+        let start = Instant::now();
+        fixture.upgrade(&release).ok();
+        let elapsed = start.elapsed();
+
+        println!("ten nodes took {elapsed:.1?}");
+        assert!(elapsed < Duration::from_secs(120), "{elapsed:?}");
+    });
+    fixture.assert_versions(&fixture.releases.new_version);
+}

@@ -1,0 +1,114 @@
+//! Signed releases for tests. Their archives have the real install script, but `bin/swarmd` is a
+//! wrapper for a binary outside the archive, because debug binaries are too large to hash and copy.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use support::{Outcome, StampedBinaries, binary, workspace};
+use swarm_api::version::{self, MinorVersion};
+use swarm_release::testing::TemporaryKey;
+use swarm_release::{Format, INSTALLED_KEYS_PATH};
+use tempfile::TempDir;
+
+const ARCHIVE: &str = "swarm.tar";
+/// Drops the packets of the tunnels, as a release with an incompatible data plane would.
+const BREAK_TRAFFIC: &str = "nft 'add table inet broken; \
+    add chain inet broken input { type filter hook input priority 0; }; \
+    add rule inet broken input meta l4proto udp drop'";
+const REPAIR_TRAFFIC: &str = "nft delete table inet broken 2>/dev/null";
+
+/// A directory of releases, which has that of the binaries under test from the start.
+pub struct Releases {
+    pub old_version: String,
+    /// The next minor version.
+    pub new_version: String,
+    dir: TempDir,
+    key: TemporaryKey,
+    new_binaries: StampedBinaries,
+}
+
+impl Releases {
+    pub fn new() -> Self {
+        let new_version = format!("{}.0", MinorVersion::of_binary().next());
+        let releases = Self {
+            old_version: version::binary().to_owned(),
+            new_binaries: StampedBinaries::new(&new_version),
+            new_version,
+            dir: tempfile::tempdir().unwrap(),
+            key: TemporaryKey::generate(),
+        };
+
+        let old = &releases.old_version;
+        let script = format!("{REPAIR_TRAFFIC}\n{}", exec(&binary("swarmd")));
+        releases.write(old, old, &script, &releases.key);
+        releases
+    }
+
+    pub fn old_archive(&self) -> PathBuf {
+        self.dir.path().join(&self.old_version).join(ARCHIVE)
+    }
+
+    pub fn working(&self) -> PathBuf {
+        self.write("working", &self.new_version, &self.exec_new(), &self.key)
+    }
+
+    /// Returns a release with the signature of a key that no node trusts.
+    pub fn forged(&self) -> PathBuf {
+        self.write("forged", &self.new_version, &self.exec_new(), &TemporaryKey::generate())
+    }
+
+    pub fn crashing(&self) -> PathBuf {
+        self.write("crashing", &self.new_version, "exit 101", &self.key)
+    }
+
+    /// Returns a release with which a node is ready, but exchanges no container traffic.
+    pub fn isolating(&self) -> PathBuf {
+        let script = format!("{BREAK_TRAFFIC}\n{}", self.exec_new());
+        self.write("isolating", &self.new_version, &script, &self.key)
+    }
+
+    /// Returns a release that is two minor versions ahead.
+    pub fn skipping(&self) -> PathBuf {
+        let version = format!("{}.0", MinorVersion::of_binary().next().next());
+        self.write("skipping", &version, "exit 101", &self.key)
+    }
+
+    fn exec_new(&self) -> String {
+        exec(&self.new_binaries.dir().join("swarmd"))
+    }
+
+    /// Creates the release directory `name`, in which the daemon is `script`.
+    fn write(&self, name: &str, version: &str, script: &str, signer: &TemporaryKey) -> PathBuf {
+        let dir = self.dir.path().join(name);
+        let tree = dir.join("swarm");
+        for subdirectory in ["bin", "share/swarm", "lib/systemd/system"] {
+            fs::create_dir_all(tree.join(subdirectory)).unwrap();
+        }
+
+        let deployed = [
+            ("install.sh", "install.sh"),
+            ("docker-stub", "share/swarm/docker-stub"),
+            ("systemd/swarmd.service", "lib/systemd/system/swarmd.service"),
+        ];
+        for (from, to) in deployed {
+            fs::copy(workspace().join("deploy").join(from), tree.join(to)).unwrap();
+        }
+        fs::write(tree.join(INSTALLED_KEYS_PATH), self.key.public_pem()).unwrap();
+
+        let daemon = tree.join("bin/swarmd");
+        fs::write(&daemon, format!("#!/bin/bash\n{script}\n")).unwrap();
+        fs::set_permissions(&daemon, Permissions::from_mode(0o755)).unwrap();
+
+        Outcome::run(Command::new("tar").args(["-cf", ARCHIVE, "swarm"]).current_dir(&dir)).ok();
+        signer.sign_directory(&dir, version, &self.old_version, &[(ARCHIVE, Format::Tar)]).unwrap();
+        dir
+    }
+}
+
+/// Returns a line that runs `program` under the name of the wrapper, which identifies the
+/// installation.
+fn exec(program: &Path) -> String {
+    format!("exec -a \"$0\" '{}' \"$@\"", program.display())
+}
