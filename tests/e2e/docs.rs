@@ -287,6 +287,7 @@ fn client_and_access_pages() {
 
     assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
     run("docs/how-to/configuration.md", &cluster);
+    assert_contains(&run("docs/how-to/upgrade.md", &cluster), &["Cluster version"]);
     run("docs/how-to/notifications.md", &cluster);
     run("docs/how-to/security.md", &cluster);
 
