@@ -1,4 +1,4 @@
-# Built by `cargo xtask package` and `cargo xtask release`, which define swarm_version and swarm_root.
+# Built by `cargo xtask package` and `cargo xtask release`, which define swarm_version, swarm_signed and swarm_root.
 # The scriptlets do the same as the maintainer scripts in ../debian.
 
 # The binaries are already stripped, and may belong to another architecture.
@@ -82,8 +82,12 @@ cat >/dev/null
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
+%if %{swarm_signed}
+/usr/share/keyrings/*
+%endif
 /usr/share/man/man1/*
 /usr/share/swarm
 /usr/share/zsh/site-functions/*
 %dir /usr/share/doc/swarm
 %license /usr/share/doc/swarm/LICENSE
+%license /usr/share/doc/swarm/THIRD-PARTY-LICENSES.txt

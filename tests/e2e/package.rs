@@ -1,6 +1,7 @@
 //! Installing each package format, upgrading while containers run, and removing the package.
 
 mod install_script;
+mod repositories;
 mod rpm;
 
 use std::path::{Path, PathBuf};
@@ -55,10 +56,13 @@ const DAEMON_BINARIES: [&str; 8] = [
 ];
 
 /// Packages the binaries in `bin_dir` with as little compression as possible.
-fn build_packages(bin_dir: &Path, output: &Path, formats: &[&str]) {
+fn build_packages(bin_dir: &Path, output: &Path, formats: &[&str], keys: Option<&Path>) {
     let mut package = Command::new(binary("xtask"));
     package.args(["package", "--version", "1.2.3", "--compression", "0"]);
     package.args(formats.iter().flat_map(|format| ["--format", *format]));
+    if let Some(keys) = keys {
+        package.arg("--keys").arg(keys);
+    }
     Outcome::run(package.arg("--bin-dir").arg(bin_dir).arg("--output").arg(output)).ok();
 }
 
@@ -78,9 +82,9 @@ fn run_script(staging: &TempDir, script: &str) -> Outcome {
 }
 
 #[test]
-#[ignore = "needs root, rpmbuild"]
+#[ignore = "needs root, gpg, openssl, rpmbuild"]
 fn packages_can_be_installed() {
-    use install_script::{installs_archive_from_url, rejects_invalid_releases};
+    use install_script::{accepts_spare_key, installs_archive_from_url, rejects_invalid_releases};
     use rpm::rpm_installs_upgrades_and_uninstalls;
 
     let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
@@ -89,11 +93,15 @@ fn packages_can_be_installed() {
     // real binaries.
     let small = staging.path().join("small");
     create_small_binaries(&small);
-    build_packages(&small, &staging.path().join("out"), &["rpm", "tar"]);
+    let keys = staging.path().join("keys");
+    Outcome::run(Command::new(binary("xtask")).args(["release", "keys"]).arg(&keys)).ok();
+    let keys = keys.join("keys.pem");
+    build_packages(&small, &staging.path().join("out"), &["rpm", "tar"], Some(&keys));
     cases!(
         staging,
         [
             installs_archive_from_url,
+            accepts_spare_key,
             rejects_invalid_releases,
             rpm_installs_upgrades_and_uninstalls,
             package_upgrade_and_removal_keep_containers_running,
@@ -104,7 +112,7 @@ fn packages_can_be_installed() {
 fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
     let swarmd = binary("swarmd");
     let bin_dir = swarmd.parent().expect("binary should be in a directory");
-    build_packages(bin_dir, &staging.path().join("debian"), &["deb"]);
+    build_packages(bin_dir, &staging.path().join("debian"), &["deb"], None);
     let deb = run_script(staging, "ls $PWD/debian/*.deb").ok();
 
     let root = DpkgRoot::new();
@@ -113,6 +121,14 @@ fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
     assert!(unit.expect("failed to read unit file").contains("ExecStart=/usr/bin/swarmd"));
     assert!(root.path("usr/share/man/man1/swarmctl-service-create.1").exists());
     assert!(root.path("usr/share/bash-completion/completions/swarmctl").exists());
+
+    let notices =
+        std::fs::read_to_string(root.path("usr/share/doc/swarm/THIRD-PARTY-LICENSES.txt"));
+    let notices = notices.expect("failed to read the license notices");
+    // The notices of a crate, of a C library in a crate, and of the web UI's JavaScript.
+    for holder in ["Tokio Contributors", "Jason Evans", "xterm.js authors"] {
+        assert!(notices.contains(holder), "the notice of {holder} is missing");
+    }
 
     check_docker_stub_yields_to_docker_package(&root, staging.path());
 

@@ -1,10 +1,13 @@
 //! The CPU architectures for which packages are built.
 
 use std::fmt;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::Command;
 use std::str::FromStr;
 
-use anyhow::{Error, Result, bail};
+use anyhow::{Context, Error, Result, bail};
 
 /// A supported CPU architecture. It is displayed as `uname -m`, Rust and RPM name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +22,20 @@ impl Architecture {
     /// Returns the architecture of this machine.
     pub fn host() -> Result<Self> {
         std::env::consts::ARCH.parse()
+    }
+
+    /// Returns the architecture of an ELF file.
+    pub fn of_binary(path: &Path) -> Result<Self> {
+        let mut header = [0; 20];
+        let read = File::open(path).and_then(|file| file.read_exact_at(&mut header, 0));
+        read.with_context(|| format!("failed to read {}", path.display()))?;
+
+        // The last two bytes are `e_machine`.
+        match header {
+            [0x7f, b'E', b'L', b'F', .., 62, 0] => Ok(Self::X86_64),
+            [0x7f, b'E', b'L', b'F', .., 183, 0] => Ok(Self::Aarch64),
+            _ => bail!("{} is not a program for x86_64 or aarch64", path.display()),
+        }
     }
 
     pub fn is_host(self) -> bool {

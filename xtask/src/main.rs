@@ -44,15 +44,27 @@ usage: cargo xtask COMMAND
   qualify [--force] [SUITE…]
                      Run the slow suites on the release package, and record the results in
                      docs/qualification.md; --force also runs those that have already passed
+  qualify --list     Print the names of the suites, as the output of a GitHub Actions step
+  audit              Check the dependencies against the current security advisories
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
   book               Build the documentation in target/book, and check its links
   package            Build deb, rpm and tar packages for this machine in target/package
                      [--bin-dir DIR] [--format deb|rpm|tar] [--compression 0-9]
-                     [--output DIR] [--version VERSION]
-  release            Build packages and a static swarmctl for x86_64 and aarch64 in
-                     target/dist; takes the flags of package except --bin-dir, and
-                     [--arch ARCH] [--profile release|dev]
+                     [--output DIR] [--version VERSION] [--maintainer 'NAME <EMAIL>']
+                     [--keys FILE [--oldest-compatible VERSION]]
+  release --keys FILE
+                     Build a signed release for x86_64 and aarch64, and add it to the download
+                     site in target/dist; takes the flags of package, and [--arch ARCH]
+                     [--profile release|dev] [--site-url URL] [--security-contact URI];
+                     --bin-dir, once for each architecture, skips the compilation, and
+                     --tag TAG fails unless TAG names the version in Cargo.toml
+  release keys DIR   Generate the signing keys
+  release build      Only compile, in target/release-binaries; requires no keys
+                     [--arch ARCH] [--profile release|dev] [--output DIR]
+  release index --keys FILE
+                     Only regenerate the apt and dnf repositories of a site
+                     [--output DIR] [--site-url URL] [--security-contact URI]
   baseline [--bin-dir DIR] [--replace]
                      Record the schema, state and helper messages of a release, which later
                      commits must remain compatible with (requires root)
@@ -122,6 +134,7 @@ fn run(args: &[String]) -> Result<()> {
         "quickstart" => quickstart::run(),
         "test" => test::run(rest),
         "verify" => verify::run(),
+        "audit" => verify::audit(),
         "fix" => fix::run(),
         "tidy" => tidy::run(),
         "book" => book::run(),

@@ -5,25 +5,38 @@
 //! - [`tree`]: the installation tree shared by all formats.
 //! - [`debian`], [`rpm`] and [`archive`]: the formats.
 //! - [`glibc`]: the glibc version that the binaries require.
-//! - [`checksums`]: `SHA256SUMS` and the script that verifies and installs a package.
+//! - [`dependencies`]: the third-party software in the binaries, and its licenses.
+//! - [`keys`]: the publisher's signing keys.
+//! - [`manifest`]: the signed list of files, and the script that verifies and installs a package.
 
 mod archive;
-pub mod checksums;
 mod debian;
+pub mod dependencies;
 pub mod glibc;
+pub mod keys;
+pub mod manifest;
 pub mod options;
 mod rpm;
 mod tree;
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use crate::architecture::Architecture;
 use crate::{process, setup, workspace};
+use manifest::Artifact;
 use options::{Format, Options};
 use tree::InstallTree;
+
+/// Name of the OpenPGP public keys on the download site.
+pub const KEYRING_FILE: &str = "swarm-archive-keyring.asc";
+/// Path at which the packages install those keys, relative to the prefix. An upgrade can therefore
+/// introduce a new key, but the site cannot.
+pub const KEYRING_PATH: &str = "share/keyrings/swarm-archive-keyring.asc";
 
 /// The binaries to package.
 #[derive(Debug)]
@@ -62,11 +75,13 @@ pub fn run(args: &[String]) -> Result<()> {
         Binaries { architecture: Architecture::host()?, host_swarmctl: dir.join("swarmctl"), dir };
     let output = options.create_output(&target.join("package"))?;
     let artifacts = build(&binaries, &output, &options)?;
-    checksums::finish(&output, artifacts)
+    manifest::finish(&output, artifacts, &options)?;
+    println!("package: wrote {}", output.display());
+    Ok(())
 }
 
 /// Builds a package of each selected format in `output`, an absolute path, and returns the files.
-pub fn build(binaries: &Binaries, output: &Path, options: &Options) -> Result<Vec<PathBuf>> {
+pub fn build(binaries: &Binaries, output: &Path, options: &Options) -> Result<Vec<Artifact>> {
     let staging = output.join(".staging");
     if staging.exists() {
         fs::remove_dir_all(&staging).context("failed to remove an interrupted build")?;
@@ -88,9 +103,15 @@ pub fn build_debian(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
 
     workspace::create_empty_dir(output)?;
     let artifacts = build(&binaries, output, &options)?;
-    let package = artifacts.first().cloned().context("no Debian package was built")?;
-    checksums::finish(output, artifacts)?;
+    let package = artifacts.first().context("no Debian package was built")?.path.clone();
+    manifest::finish(output, artifacts, &options)?;
     Ok(package)
+}
+
+/// Writes an executable copy of a binary without its symbols. `objcopy` may have further options.
+pub fn strip(mut objcopy: Command, binary: &Path, stripped: &Path) -> Result<()> {
+    process::capture(objcopy.arg("--strip-all").args([binary, stripped]))?;
+    Ok(fs::set_permissions(stripped, fs::Permissions::from_mode(0o755))?)
 }
 
 fn build_in(
@@ -98,17 +119,19 @@ fn build_in(
     binaries: &Binaries,
     output: &Path,
     options: &Options,
-) -> Result<Vec<PathBuf>> {
+) -> Result<Vec<Artifact>> {
     let tree = InstallTree::create(binaries, staging, options)?;
     let mut artifacts = Vec::new();
+    let architecture = Some(binaries.architecture);
+    let mut add = |format, path| artifacts.push(Artifact { path, architecture, format });
+
     for format in &options.formats {
         match format {
-            Format::Deb => artifacts.push(debian::build(&tree, output, options)?),
-            Format::Rpm => artifacts.push(rpm::build(&tree, output, options)?),
+            Format::Deb => add("deb", debian::build(&tree, output, options)?),
+            Format::Rpm => add("rpm", rpm::build(&tree, output, options)?),
             Format::Tar => {
-                for dir in [&tree.root, &tree.symbols] {
-                    artifacts.push(archive::build(dir, output, options)?);
-                }
+                add("tar", archive::build(&tree.root, output, options)?);
+                add("debug-symbols", archive::build(&tree.symbols, output, options)?);
             }
         }
     }

@@ -56,6 +56,12 @@ impl Options {
 
 /// Runs the named suites, or all. Fails if any of them fails, or if the sources are not committed.
 pub fn run(args: &[String]) -> Result<()> {
+    if args == ["--list"] {
+        let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
+        println!("suites={}", serde_json::to_string(&names)?);
+        return Ok(());
+    }
+
     let options = Options::parse(args)?;
     ensure!(setup::is_root()?, "qualify must be run as root to create labs and virtual machines");
     setup::run(setup::Purpose::Build)?;

@@ -1,73 +1,283 @@
-//! `cargo xtask release`: builds the packages and a static `swarmctl` for every architecture in
-//! `target/dist/VERSION`. See `docs/adr/0066-release-artifacts.md`.
+//! `cargo xtask release`: builds a signed release for every architecture, and adds it to the
+//! download site in `target/dist`. See `docs/releasing.md` and `docs/adr/0066-release-artifacts.md`.
+//!
+//! Compiling needs no keys, and signing compiles nothing, so the two steps can run on different
+//! machines: `release build` writes the directories that `release --bin-dir` reads.
 //!
 //! - [`toolchain`]: installs the cross-compilers and runs the builds.
+//! - [`sbom`]: the software bill of materials.
+//! - [`site`]: the apt and dnf repositories.
 
+mod sbom;
+mod site;
 mod toolchain;
 
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::architecture::Architecture;
-use crate::package::options::{Format, Options};
-use crate::package::{self, Binaries, checksums, glibc};
+use crate::package::dependencies::{self, NOTICES_FILE};
+use crate::package::keys::{self, Keys};
+use crate::package::manifest::{self, Artifact};
+use crate::package::options::{Format, Options, for_each_flag};
+use crate::package::{self, Binaries, glibc};
 use crate::{process, setup, workspace};
+use site::{RELEASES_DIR, Settings};
 pub use toolchain::Profile;
 
 /// The glibc of RHEL 9, which is the oldest of the supported distributions.
 const OLDEST_GLIBC: glibc::Version = glibc::Version(2, 34);
+/// Name of the static `swarmctl` in a directory of binaries.
+const STATIC_SWARMCTL: &str = "swarmctl-static";
+const MISSING_KEYS: &str = "--keys is required: create them with cargo xtask release keys DIR";
 
-/// Builds a release and prints its files.
-pub fn run(args: &[String]) -> Result<()> {
-    let mut architectures = Vec::<Architecture>::new();
-    let mut profile = Profile::Release;
-    let mut options = Options::parse(args, &["--arch", "--profile"], |flag, value| {
-        match flag {
-            "--arch" => architectures.push(value.parse()?),
-            _ => profile = value.parse()?,
-        }
-        Ok(())
-    })?;
-
-    if architectures.is_empty() {
-        architectures = Architecture::ALL.to_vec();
-    }
-    architectures.sort();
-    architectures.dedup();
-    if options.formats.is_empty() {
-        options.formats = Format::ALL.to_vec();
-    }
-    let default_output = workspace::metadata()?.target_dir.join("dist").join(&options.version);
-    let output = options.create_output(&default_output)?;
-
-    setup::run(setup::Purpose::Build)?;
-    let host_swarmctl = toolchain::build_static_swarmctl(Architecture::host()?, profile)?;
-    build(&architectures, profile, &host_swarmctl, &output, &options)
+/// The flags that select what to compile.
+#[derive(Debug, Default)]
+struct BuildFlags {
+    architectures: Vec<Architecture>,
+    profile: Option<Profile>,
 }
 
-/// Builds a release in `output`, an absolute path. `host_swarmctl` generates the man pages and
-/// shell completions, so it must run on this machine.
+impl BuildFlags {
+    fn set(&mut self, flag: &str, value: &str) -> Result<()> {
+        match flag {
+            "--arch" => self.architectures.push(value.parse()?),
+            _ => self.profile = Some(value.parse()?),
+        }
+        Ok(())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.architectures.is_empty() && self.profile.is_none()
+    }
+
+    fn profile(&self) -> Profile {
+        self.profile.unwrap_or(Profile::Release)
+    }
+
+    /// Compiles each selected architecture into a subdirectory of `output`, and returns those.
+    fn compile(&self, output: &Path) -> Result<Vec<PathBuf>> {
+        setup::run(setup::Purpose::Build)?;
+
+        let mut dirs = Vec::new();
+        for architecture in Architecture::ALL {
+            if self.architectures.is_empty() || self.architectures.contains(&architecture) {
+                dirs.push(compile(architecture, self.profile(), output)?);
+            }
+        }
+        Ok(dirs)
+    }
+}
+
+/// Runs the command or one of its steps.
+pub fn run(args: &[String]) -> Result<()> {
+    match args {
+        [step, dir] if step == "keys" => keys::generate(Path::new(dir)),
+        [step, ..] if step == "keys" => bail!("release keys requires one directory"),
+        [step, flags @ ..] if step == "build" => run_build(flags),
+        [step, flags @ ..] if step == "index" => run_index(flags),
+        flags => run_release(flags),
+    }
+}
+
+/// Builds packages in `output`, an absolute path, without a site. `host_swarmctl` generates the man
+/// pages and shell completions, so it must run on this machine.
 pub fn build(
-    architectures: &[Architecture],
+    architecture: Architecture,
     profile: Profile,
     host_swarmctl: &Path,
     output: &Path,
     options: &Options,
 ) -> Result<()> {
+    let dir = compile(architecture, profile, &default_binaries_dir()?)?;
+    let artifacts = package_all(&[dir], host_swarmctl, output, options)?;
+    manifest::finish(output, artifacts, options)
+}
+
+fn run_build(args: &[String]) -> Result<()> {
+    let mut build = BuildFlags::default();
+    let mut output = default_binaries_dir()?;
+    for_each_flag(args, &["--arch", "--output", "--profile"], |flag, value| match flag {
+        "--output" => {
+            output = value.into();
+            Ok(())
+        }
+        _ => build.set(flag, value),
+    })?;
+
+    for dir in build.compile(&output)? {
+        println!("{}", dir.display());
+    }
+    Ok(())
+}
+
+fn run_index(args: &[String]) -> Result<()> {
+    let mut settings = Settings::default();
+    let mut keys = None;
+    let mut site = default_site()?;
+    let flags = ["--keys", "--output", "--security-contact", "--site-url"];
+    for_each_flag(args, &flags, |flag, value| {
+        match flag {
+            "--keys" => keys = Some(Keys::load(Path::new(value))?),
+            "--output" => site = value.into(),
+            _ => settings.set(flag, value)?,
+        }
+        Ok(())
+    })?;
+
+    site::index(&std::path::absolute(site)?, &keys.context(MISSING_KEYS)?, &settings)
+}
+
+fn run_release(args: &[String]) -> Result<()> {
+    let mut build = BuildFlags::default();
+    let mut settings = Settings::default();
+    let mut bin_dirs = Vec::new();
+    let flags = ["--arch", "--bin-dir", "--profile", "--security-contact", "--site-url", "--tag"];
+    let mut options = Options::parse(args, &flags, |flag, value| match flag {
+        "--arch" | "--profile" => build.set(flag, value),
+        "--tag" => check_tag(value),
+        "--bin-dir" => {
+            bin_dirs.push(PathBuf::from(value));
+            Ok(())
+        }
+        _ => settings.set(flag, value),
+    })?;
+    options.site_url = settings.url.clone();
+    if options.formats.is_empty() {
+        options.formats = Format::ALL.to_vec();
+    }
+
+    // Compiling takes hours, so everything that can be checked is checked first.
+    let keys = options.keys.as_ref().context(MISSING_KEYS)?;
+    let site = options.create_output(&default_site()?)?;
+    let destination = site.join(RELEASES_DIR).join(&options.version);
+    ensure!(
+        !destination.exists(),
+        "{} exists: a published release must not change, so raise the version",
+        destination.display()
+    );
+
+    if bin_dirs.is_empty() {
+        // An upgrade compares the version of the manifest with the one that the daemon reports.
+        ensure!(
+            options.version == env!("CARGO_PKG_VERSION"),
+            "--version does not change the version in the binaries: set it in Cargo.toml"
+        );
+        bin_dirs = build.compile(&default_binaries_dir()?)?;
+    } else {
+        ensure!(build.is_empty(), "--arch and --profile cannot be combined with --bin-dir");
+    }
+
+    // The release appears in the site only when it is complete.
+    let scratch = site.join(".partial");
+    let assembled = assemble(&bin_dirs, build.profile(), &scratch, &options).and_then(|dir| {
+        fs::create_dir_all(site.join(RELEASES_DIR))?;
+        Ok(fs::rename(dir, &destination)?)
+    });
+    let _ = fs::remove_dir_all(&scratch);
+    assembled?;
+    println!("release: wrote {}", destination.display());
+
+    site::index(&site, keys, &settings)
+        .context("failed to update the repositories; afterwards, run cargo xtask release index")
+}
+
+/// Detects a Git tag that was pushed before the version was raised.
+fn check_tag(tag: &str) -> Result<()> {
+    let expected = concat!("v", env!("CARGO_PKG_VERSION"));
+    ensure!(tag == expected, "the tag {tag} does not match Cargo.toml: expected {expected}");
+    Ok(())
+}
+
+/// Builds the signed release from existing binaries below `scratch`, and returns its directory.
+fn assemble(
+    bin_dirs: &[PathBuf],
+    profile: Profile,
+    scratch: &Path,
+    options: &Options,
+) -> Result<PathBuf> {
+    let [output, tools, lock] = ["release", "tools", "lock"].map(|name| scratch.join(name));
+    for dir in [&output, &tools, &lock] {
+        workspace::create_empty_dir(dir)?;
+    }
+
+    // A copy, because the artifacts of a CI job lose their permission to execute.
+    let host_swarmctl = tools.join("swarmctl");
+    let original = find_host_swarmctl(bin_dirs, profile)?;
+    process::capture(Command::new("install").args([&original, &host_swarmctl]))?;
+    let mut artifacts = package_all(bin_dirs, &host_swarmctl, &output, options)?;
+
+    let components = dependencies::list()?;
+    let path = output.join(NOTICES_FILE);
+    fs::write(&path, dependencies::notices(&components)?)?;
+    artifacts.push(Artifact { path, architecture: None, format: "licenses" });
+
+    let path = output.join(format!("sbom-{}.cdx.json", options.version));
+    sbom::write(&components, &options.version, &lock, &path)?;
+    artifacts.push(Artifact { path, architecture: None, format: "sbom" });
+
+    manifest::finish(&output, artifacts, options)?;
+    Ok(output)
+}
+
+/// Returns a `swarmctl` for this machine. It is built if the release is only for other machines.
+fn find_host_swarmctl(bin_dirs: &[PathBuf], profile: Profile) -> Result<PathBuf> {
+    for dir in bin_dirs {
+        let swarmctl = dir.join("swarmctl");
+        if Architecture::of_binary(&swarmctl)?.is_host() {
+            return Ok(swarmctl);
+        }
+    }
+    toolchain::build_static_swarmctl(Architecture::host()?, profile)
+}
+
+/// Builds the binaries of an architecture, and returns the subdirectory of `output` that has them.
+fn compile(architecture: Architecture, profile: Profile, output: &Path) -> Result<PathBuf> {
+    let dir = output.join(architecture.to_string());
+    workspace::create_empty_dir(&dir)?;
+
+    let built = toolchain::build_binaries(architecture, profile)?;
+    for name in workspace::metadata()?.binaries {
+        link_or_copy(&built.join(&name), &dir.join(&name))?;
+    }
+    let swarmctl = toolchain::build_static_swarmctl(architecture, profile)?;
+    link_or_copy(&swarmctl, &dir.join(STATIC_SWARMCTL))?;
+    Ok(dir)
+}
+
+fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
+    let result = fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop));
+    result.with_context(|| format!("failed to copy {}", from.display()))
+}
+
+/// Builds the packages of each directory of binaries in `output`.
+fn package_all(
+    bin_dirs: &[PathBuf],
+    host_swarmctl: &Path,
+    output: &Path,
+    options: &Options,
+) -> Result<Vec<Artifact>> {
     for format in options.formats.iter().filter(|format| !process::is_installed(format.tool())) {
         setup::install(&[format.tool_package()])?;
     }
 
-    let mut artifacts = Vec::new();
-    for &architecture in architectures {
-        let dir = toolchain::build_binaries(architecture, profile)?;
-        check_glibc(architecture, &dir)?;
-        let binaries = Binaries { architecture, dir, host_swarmctl: host_swarmctl.to_owned() };
+    let mut artifacts = Vec::<Artifact>::new();
+    for dir in bin_dirs {
+        let architecture = Architecture::of_binary(&dir.join("swarmd"))?;
+        let is_repeated = artifacts.iter().any(|file| file.architecture == Some(architecture));
+        ensure!(!is_repeated, "more than one --bin-dir has binaries for {architecture}");
+        toolchain::install_binutils(architecture)?;
+        check_glibc(architecture, dir)?;
+
+        let host_swarmctl = host_swarmctl.to_owned();
+        let binaries = Binaries { architecture, dir: dir.clone(), host_swarmctl };
         artifacts.extend(package::build(&binaries, output, options)?);
-        artifacts.push(add_static_swarmctl(architecture, profile, output, options)?);
+        artifacts.extend(add_static_swarmctl(&binaries, output, options)?);
     }
-    checksums::finish(output, artifacts)
+    Ok(artifacts)
 }
 
 fn check_glibc(architecture: Architecture, bin_dir: &Path) -> Result<()> {
@@ -81,15 +291,28 @@ fn check_glibc(architecture: Architecture, bin_dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Adds the standalone client, unless the binaries are those of an ordinary `cargo build`.
 fn add_static_swarmctl(
-    architecture: Architecture,
-    profile: Profile,
+    binaries: &Binaries,
     output: &Path,
     options: &Options,
-) -> Result<PathBuf> {
-    let built = toolchain::build_static_swarmctl(architecture, profile)?;
-    let stripped = output.join(format!("swarmctl-{}-{architecture}", options.version));
-    let mut objcopy = architecture.tool("objcopy");
-    process::capture(objcopy.arg("--strip-all").args([&built, &stripped]))?;
-    Ok(stripped)
+) -> Result<Option<Artifact>> {
+    let architecture = binaries.architecture;
+    let built = binaries.dir.join(STATIC_SWARMCTL);
+    if !built.exists() {
+        println!("release: {} does not exist; skipping the standalone client", built.display());
+        return Ok(None);
+    }
+
+    let path = output.join(format!("swarmctl-{}-{architecture}", options.version));
+    package::strip(architecture.tool("objcopy"), &built, &path)?;
+    Ok(Some(Artifact { path, architecture: Some(architecture), format: "client" }))
+}
+
+fn default_site() -> Result<PathBuf> {
+    Ok(workspace::metadata()?.target_dir.join("dist"))
+}
+
+fn default_binaries_dir() -> Result<PathBuf> {
+    Ok(workspace::metadata()?.target_dir.join("release-binaries"))
 }

@@ -29,6 +29,13 @@ pub fn run() -> Result<()> {
     test::concurrently(|| vm::smoke_test(Compiler::Clippy), check_api_docs)
 }
 
+/// Checks the dependencies against the current advisories. Unlike [`run`], it fails if they cannot
+/// be fetched.
+pub fn audit() -> Result<()> {
+    DENY.install()?;
+    process::run(DENY.command().args(["check", "advisories"]))
+}
+
 fn install(tests: &TestRun<'_>) -> Result<()> {
     tests.install()?;
     DENY.install()?;

@@ -19,6 +19,9 @@ pub fn root() -> PathBuf {
 /// The package and the binary of the demo application.
 const DEMO: &str = "demo-web";
 
+/// The Cargo flag that enables the features of a release.
+pub const RELEASE_FEATURES: &str = "--features=swarm-node/jemalloc";
+
 /// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
@@ -108,7 +111,14 @@ impl Metadata {
 
     /// Like [`Self::binary_flags`], but with the features of a release instead of those for tests.
     pub fn release_flags(&self) -> Vec<String> {
-        let mut flags = vec!["--features=swarm-node/jemalloc".into(), format!("--package={DEMO}")];
+        let mut flags = self.product_flags();
+        flags.push(format!("--package={DEMO}"));
+        flags
+    }
+
+    /// Like [`Self::release_flags`], but without the demo.
+    pub fn product_flags(&self) -> Vec<String> {
+        let mut flags = vec![RELEASE_FEATURES.to_owned()];
         for target in self.targets.iter().filter(|target| self.binaries.contains(&target.name)) {
             flags.push(format!("--package={}", target.package));
         }

@@ -13,26 +13,33 @@ use tokio_util::sync::CancellationToken;
 use crate::error::EXIT_INTERRUPTED;
 use crate::output;
 
-// The `--package` option.
+// The options that select the package.
 #[derive(Args, Debug, Default)]
 pub struct PackageFlags {
     /// Package to install (deb, rpm or tar), or a release directory from which one is selected for
     /// each host (default: the binaries or packages next to swarmctl)
     #[arg(long, value_name = "FILE|DIR")]
     pub package: Option<PathBuf>,
+    /// Do not verify the signature of the package
+    #[arg(long)]
+    pub allow_unsigned: bool,
 }
 
 impl PackageFlags {
     /// Lists the packages that the option refers to.
     pub fn find(&self) -> Result<Packages> {
-        if let Some(path) = &self.package {
-            return Packages::find(path)
-                .with_context(|| format!("invalid --package {}", path.display()));
-        }
-
         let executable = std::env::current_exe().context("failed to locate swarmctl")?;
         let dir = executable.parent().context("failed to locate swarmctl")?;
-        Ok(Packages::from_installation(dir))
+
+        let mut packages = match &self.package {
+            Some(path) => Packages::find(path)
+                .with_context(|| format!("invalid --package {}", path.display()))?,
+            None => Packages::from_installation(dir),
+        };
+        if !self.allow_unsigned {
+            packages.require_signature(dir)?;
+        }
+        Ok(packages)
     }
 }
 

@@ -23,7 +23,7 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
 
     let architecture = tree.architecture.debian_name();
     let glibc = glibc::required(tree.architecture, &tree.root.join("bin"))?;
-    let control = control_file(&options.package_version(), architecture, glibc);
+    let control = control_file(options, architecture, glibc);
     fs::write(root.join("DEBIAN/control"), control)?;
     // dpkg preserves local changes to a conffile during an upgrade.
     fs::write(root.join("DEBIAN/conffiles"), format!("/{UFW_PROFILE_PATH}\n"))?;
@@ -44,12 +44,14 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
     Ok(package)
 }
 
-fn control_file(version: &str, architecture: &str, glibc: glibc::Version) -> String {
+fn control_file(options: &Options, architecture: &str, glibc: glibc::Version) -> String {
+    let version = options.package_version();
+    let maintainer = &options.maintainer;
     format!(
         "Package: swarmd
 Version: {version}
 Architecture: {architecture}
-Maintainer: The swarm authors <swarm@localhost>
+Maintainer: {maintainer}
 Section: admin
 Priority: optional
 Depends: libc6 (>= {glibc}), libgcc-s1, libseccomp2

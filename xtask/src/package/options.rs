@@ -2,11 +2,23 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+
+use super::keys::Keys;
 
 /// Default gzip level. Level 9 is several times slower for little gain.
 const COMPRESSION_LEVEL: u8 = 6;
-const SHARED_FLAGS: [&str; 4] = ["--compression", "--format", "--output", "--version"];
+/// The maintainer of packages that are not published. dpkg requires an address.
+const LOCAL_MAINTAINER: &str = "The swarm authors <swarm@localhost>";
+const SHARED_FLAGS: [&str; 7] = [
+    "--compression",
+    "--format",
+    "--keys",
+    "--maintainer",
+    "--oldest-compatible",
+    "--output",
+    "--version",
+];
 
 /// A package format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +60,7 @@ impl Format {
 }
 
 /// Options that control how packages are built.
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub struct Options {
     pub output: Option<PathBuf>,
     pub version: String,
@@ -56,6 +68,14 @@ pub struct Options {
     pub compression: u8,
     /// The formats to build. If none was specified, the command chooses.
     pub formats: Vec<Format>,
+    /// Without keys, the packages are unsigned and trust no release.
+    pub keys: Option<Keys>,
+    /// Overrides the default of [`Self::oldest_compatible_version`].
+    pub oldest_compatible: Option<String>,
+    /// A name and an email address in angle brackets.
+    pub maintainer: String,
+    /// The site from which the install script downloads by default.
+    pub site_url: Option<String>,
 }
 
 impl Default for Options {
@@ -65,6 +85,10 @@ impl Default for Options {
             version: env!("CARGO_PKG_VERSION").into(),
             compression: COMPRESSION_LEVEL,
             formats: Vec::new(),
+            keys: None,
+            oldest_compatible: None,
+            maintainer: LOCAL_MAINTAINER.into(),
+            site_url: None,
         }
     }
 }
@@ -79,16 +103,14 @@ impl Options {
     ) -> Result<Self> {
         let flags = [extra_flags, &SHARED_FLAGS[..]].concat();
         let mut options = Self::default();
-        let mut args = args.iter().map(String::as_str);
-        while let Some(flag) = args.next() {
-            if !flags.contains(&flag) {
-                bail!("expected one of {}, but got {flag}", flags.join(", "));
-            }
-            let value = args.next().with_context(|| format!("{flag} requires a value"))?;
+        for_each_flag(args, &flags, |flag, value| {
             match flag {
                 "--output" => options.output = Some(value.into()),
                 "--version" => options.version = parse_version(value)?,
+                "--oldest-compatible" => options.oldest_compatible = Some(value.to_owned()),
                 "--format" => options.formats.push(Format::parse(value)?),
+                "--keys" => options.keys = Some(Keys::load(Path::new(value))?),
+                "--maintainer" => options.maintainer = parse_maintainer(value)?,
                 "--compression" => {
                     let level = value.parse().ok().filter(|level: &u8| *level <= 9);
                     options.compression =
@@ -96,6 +118,14 @@ impl Options {
                 }
                 _ => handle_extra(flag, value)?,
             }
+            Ok(())
+        })?;
+
+        // Invalid versions in a manifest should not be discovered after the build.
+        if options.keys.is_some() {
+            options.oldest_compatible_version()?;
+        } else {
+            ensure!(options.oldest_compatible.is_none(), "--oldest-compatible requires --keys");
         }
 
         options.formats.sort();
@@ -115,6 +145,77 @@ impl Options {
     pub fn package_version(&self) -> String {
         self.version.replace('-', "~")
     }
+
+    /// Returns the oldest version that can be upgraded to this one: by default, the first release
+    /// of the previous minor version. Fails if a node could not parse either version.
+    pub fn oldest_compatible_version(&self) -> Result<String> {
+        let version = semantic_version(&self.version)?;
+        if let Some(oldest) = &self.oldest_compatible {
+            ensure!(
+                semantic_version(oldest)? <= version,
+                "--oldest-compatible exceeds the version"
+            );
+            return Ok(oldest.clone());
+        }
+
+        let [major, minor, _] = version;
+        ensure!(minor > 0, "the first release of a major version requires --oldest-compatible");
+        Ok(format!("{major}.{}.0", minor - 1))
+    }
+}
+
+/// Calls `handle` with each flag and its value. Fails if one is not among the `flags`.
+pub fn for_each_flag(
+    args: &[String],
+    flags: &[&str],
+    mut handle: impl FnMut(&str, &str) -> Result<()>,
+) -> Result<()> {
+    let mut args = args.iter().map(String::as_str);
+    while let Some(flag) = args.next() {
+        if !flags.contains(&flag) {
+            bail!("expected one of {}, but got {flag}", flags.join(", "));
+        }
+        let value = args.next().with_context(|| format!("{flag} requires a value"))?;
+        handle(flag, value)?;
+    }
+    Ok(())
+}
+
+/// Returns the numbers of `MAJOR.MINOR.PATCH`, or `None` for anything else, such as a pre-release.
+pub fn stable_version(text: &str) -> Option<[u64; 3]> {
+    let numbers: Vec<u64> = text.split('.').map(parse_number).collect::<Option<_>>()?;
+    numbers.try_into().ok()
+}
+
+/// Parses a number without a sign or leading zeros.
+fn parse_number(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|number: &u64| number.to_string() == text)
+}
+
+/// Returns the numbers of a version that may have a suffix such as `-rc.1`.
+fn semantic_version(text: &str) -> Result<[u64; 3]> {
+    let is_identifier = |part: &str| {
+        let is_word = part.chars().all(|c| c.is_ascii_alphanumeric())
+            && part.starts_with(|c: char| c.is_ascii_alphabetic());
+        is_word || parse_number(part).is_some()
+    };
+    let numbers = match text.split_once('-') {
+        Some((numbers, suffix)) if suffix.split('.').all(is_identifier) => numbers,
+        _ => text,
+    };
+    stable_version(numbers).with_context(|| {
+        format!(
+            "invalid version {text:?}: a signed release requires one such as 1.2.3 or 1.2.3-rc.1"
+        )
+    })
+}
+
+fn parse_maintainer(text: &str) -> Result<String> {
+    let has_address = text.contains(" <") && text.contains('@') && text.ends_with('>');
+    if !has_address || text.contains(char::is_control) {
+        bail!("invalid --maintainer {text:?}: expected NAME <EMAIL>");
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_version(text: &str) -> Result<String> {
@@ -143,6 +244,24 @@ mod tests {
     }
 
     #[test]
+    fn derives_oldest_compatible_version() {
+        let oldest = |version: &str, given: Option<&str>| {
+            let oldest_compatible = given.map(str::to_owned);
+            let options =
+                Options { version: version.into(), oldest_compatible, ..Options::default() };
+            options.oldest_compatible_version().ok()
+        };
+
+        assert_eq!(oldest("0.10.2", None).unwrap(), "0.9.0");
+        assert_eq!(oldest("1.2.0-rc.1", None).unwrap(), "1.1.0");
+        assert_eq!(oldest("1.0.0", Some("0.9.1")).unwrap(), "0.9.1");
+        assert_eq!(oldest("1.1.0", Some("1.2.0")), None);
+        for version in ["1.0.0", "1.2", "1.02.0", "1.2.0-", "1.2.0~rc", "1.2.0-rc.01"] {
+            assert_eq!(oldest(version, None), None, "{version}");
+        }
+    }
+
+    #[test]
     fn rejects_invalid_flags() {
         for (args, message) in [
             ("--version", "requires a value"),
@@ -150,6 +269,8 @@ mod tests {
             ("--version 1/2", "invalid version"),
             ("--compression 10", "from 0 to 9"),
             ("--format zip", "expected deb, rpm or tar"),
+            ("--maintainer me", "expected NAME <EMAIL>"),
+            ("--oldest-compatible 1.0.0", "requires --keys"),
             ("--fast", "got --fast"),
         ] {
             let error = parse(args).unwrap_err().to_string();

@@ -29,6 +29,8 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
         format!("_rpmfilename {name}"),
         format!("_binary_payload {payload}"),
         format!("swarm_version {}", options.package_version()),
+        format!("packager {}", options.maintainer.replace('%', "%%")),
+        format!("swarm_signed {}", u8::from(options.keys.is_some())),
         format!("swarm_root {}", root.display()),
     ] {
         rpmbuild.arg("--define").arg(definition);
@@ -37,5 +39,8 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
     process::capture(rpmbuild.arg(workspace::root().join("deploy/rpm/swarmd.spec")))?;
     let package = output.join(name);
     fs::metadata(&package).context("rpmbuild did not create the package")?;
+    if let Some(keys) = &options.keys {
+        keys.sign_rpm(&package)?;
+    }
     Ok(package)
 }

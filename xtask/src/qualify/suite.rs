@@ -38,6 +38,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
     Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
+    Suite { name: "repositories", uses_seed: false, run: run_repositories },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -130,6 +131,14 @@ fn run_network_policy(release: &Release, seed: u64) -> Result<()> {
 
 fn run_upgrade(release: &Release, _: u64) -> Result<()> {
     run_tests(release, "upgrade::", &[])
+}
+
+fn run_repositories(release: &Release, _: u64) -> Result<()> {
+    let tools =
+        ["apt-ftparchive", "createrepo_c", "curl", "dnf", "gpg", "openssl", "rpmbuild", "syft"];
+    let mut command = test_command(release, "package::repositories::", &tools)?;
+    // The test builds a release, but the package under test does not contain xtask.
+    process::run(command.env("SWARM_XTASK", std::env::current_exe()?))
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

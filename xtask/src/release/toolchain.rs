@@ -92,6 +92,14 @@ fn cargo_build(subcommand: &str, profile: Profile) -> Command {
     command
 }
 
+/// Installs the programs that inspect and strip the binaries of an architecture.
+pub fn install_binutils(architecture: Architecture) -> Result<()> {
+    if process::is_installed(&architecture.tool_name("objcopy")) {
+        return Ok(());
+    }
+    setup::install(&[&format!("binutils-{architecture}-linux-gnu").replace('_', "-")])
+}
+
 /// Installs Debian's cross-compiler and returns its name.
 fn install_gcc(architecture: Architecture) -> Result<String> {
     let gcc = architecture.tool_name("gcc");

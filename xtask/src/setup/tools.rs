@@ -22,16 +22,28 @@ use crate::workspace;
 
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
-/// test, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 6] =
-    ["databases", "docker-engine", "etcd", "keepalived", "proxy-peers", "rsync"];
+/// test, three tools serve the package repositories, and the others serve comparisons.
+pub const QUALIFICATION_ONLY: [&str; 9] = [
+    "apt-ftparchive",
+    "createrepo_c",
+    "databases",
+    "dnf",
+    "docker-engine",
+    "etcd",
+    "keepalived",
+    "proxy-peers",
+    "rsync",
+];
 
 const TOOLS: &[Tool] = &[
+    system("apt-ftparchive", "apt-utils", Binary("apt-ftparchive"), "apt repository"),
     system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),
     system("buildah", "buildah", Binary("buildah"), "third-party image builder"),
     system("busybox", "busybox-static", File("/bin/busybox"), "minimal image"),
     system("chromium", "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),
+    system("createrepo_c", "createrepo-c", Binary("createrepo_c"), "dnf repository"),
     system("curl", "curl", Binary("curl"), "third-party HTTPS client"),
+    system("dnf", "dnf", Binary("dnf"), "installation from the dnf repository"),
     system("docker-registry", "docker-registry", Binary("docker-registry"), "image registry"),
     system("fish", "fish", Binary("fish"), "shell completion"),
     system(
@@ -42,6 +54,7 @@ const TOOLS: &[Tool] = &[
     ),
     system("fusermount3", "fuse3", Binary("fusermount3"), "mounts of the rclone volume plugin"),
     system("git", "git", Binary("git"), "Git build contexts and followed stacks"),
+    system("gpg", "gnupg", Binary("gpg-agent"), "signatures of packages and repositories"),
     system("gunicorn", "gunicorn", File("/usr/bin/gunicorn"), "the tutorial's application"),
     system("iptables", "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
     system("mkfs.xfs", "xfsprogs", Binary("mkfs.xfs"), "filesystem with reflinks"),
@@ -63,6 +76,7 @@ const TOOLS: &[Tool] = &[
     system("tmux", "tmux", Binary("tmux"), "terminal screen capture"),
     system("umoci", "umoci", Binary("umoci"), "OCI layout modification"),
     system("zsh", "zsh", Binary("zsh"), "shell completion"),
+    files("actionlint", &[Conda(&["actionlint=1.7.12=0"])], &[("bin/actionlint", "actionlint")]),
     tree(
         "ansible",
         &[
@@ -307,11 +321,11 @@ pub fn install(names: &[&str]) -> Result<()> {
     download::install(&downloads, &clients_dir())
 }
 
-/// Returns the packages of all tools that are installed with apt.
+/// Returns the packages of the tools that are installed with apt, except [`QUALIFICATION_ONLY`].
 pub(super) fn system_packages() -> impl Iterator<Item = Package> {
     TOOLS.iter().filter_map(|tool| match tool {
-        Tool::System { package, .. } => Some(*package),
-        Tool::Download(_) => None,
+        Tool::System { name, package } if !QUALIFICATION_ONLY.contains(name) => Some(*package),
+        _ => None,
     })
 }
 

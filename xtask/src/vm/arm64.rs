@@ -38,7 +38,7 @@ pub fn run(host_bin_dir: &Path) -> Result<()> {
     let options = Options { compression: 1, formats: vec![Format::Tar], ..Options::default() };
     let release = options.create_output(&directory.join("release"))?;
     let swarmctl = host_bin_dir.join("swarmctl");
-    release::build(&[Architecture::Aarch64], Profile::Dev, &swarmctl, &release, &options)?;
+    release::build(Architecture::Aarch64, Profile::Dev, &swarmctl, &release, &options)?;
 
     let system = directory.join("system");
     if !system.exists() {

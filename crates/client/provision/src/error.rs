@@ -74,6 +74,17 @@ pub enum PackageError {
     /// The package differs from the checksum list next to it.
     #[error("{name} does not match its checksum in {}", .list.display())]
     Checksum { name: String, list: PathBuf },
+    /// This installation trusts release keys, but the package has no manifest next to it.
+    #[error(
+        "{name} is not part of a signed release: copy {} and {} to its directory, or specify \
+         --allow-unsigned",
+        swarm_release::MANIFEST_FILE,
+        swarm_release::SIGNATURE_FILE
+    )]
+    Unsigned { name: String },
+    /// The signature is invalid, or does not cover the package.
+    #[error(transparent)]
+    Release(#[from] swarm_release::ReleaseError),
     /// A local file or directory is unreadable.
     #[error("failed to read {}", .path.display())]
     Read { path: PathBuf, source: io::Error },

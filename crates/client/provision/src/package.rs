@@ -5,7 +5,9 @@ mod file;
 mod installation;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use swarm_release::{ReleaseError, TrustedKeys};
 use tokio::sync::OnceCell;
 
 use crate::error::PackageError;
@@ -29,6 +31,8 @@ pub struct Package {
     /// `None` if the file name does not include it. The installation then fails on a host with
     /// another architecture.
     architecture: Option<&'static str>,
+    /// The keys that must have signed a file, if any.
+    keys: Option<Arc<TrustedKeys>>,
     file: OnceCell<PackageFile>,
 }
 
@@ -67,11 +71,26 @@ impl Packages {
                 source: Source::Installation(dir.to_owned()),
                 format: Format::Tar,
                 architecture,
+                keys: None,
                 file: OnceCell::new(),
             });
         }
 
         Self { candidates, origin: dir.display().to_string() }
+    }
+
+    /// Requires that package files are signed by a key which the installation in `bin_dir` trusts.
+    /// An installation that was built from source has no keys, and checks only `SHA256SUMS`.
+    pub fn require_signature(&mut self, bin_dir: &Path) -> Result<(), PackageError> {
+        let keys = match TrustedKeys::for_installation(bin_dir) {
+            Err(ReleaseError::NoKeys) => return Ok(()),
+            keys => Arc::new(keys?),
+        };
+
+        for package in &mut self.candidates {
+            package.keys = Some(keys.clone());
+        }
+        Ok(())
     }
 
     /// Returns the package for the host. The distribution's format takes precedence over an
@@ -123,7 +142,8 @@ impl Package {
             .find(|[kernel, debian]| name.contains(kernel) || name.contains(debian))
             .map(|[kernel, _]| *kernel);
 
-        Some(Self { source: Source::File(path), format, architecture, file: OnceCell::new() })
+        let source = Source::File(path);
+        Some(Self { source, format, architecture, keys: None, file: OnceCell::new() })
     }
 
     /// Returns the file with its checksum. The work is done once for all hosts.
@@ -134,9 +154,16 @@ impl Package {
     async fn read(&self) -> Result<PackageFile, PackageError> {
         let source = self.source.clone();
         let format = self.format;
+        let keys = self.keys.clone();
 
         tokio::task::spawn_blocking(move || match source {
-            Source::File(path) => PackageFile::read(path, format),
+            Source::File(path) => {
+                let file = PackageFile::read(path, format)?;
+                if let Some(keys) = keys {
+                    file.verify_signature(&keys)?;
+                }
+                Ok(file)
+            }
             Source::Installation(dir) => PackageFile::from_archive(installation::archive(&dir)?),
         })
         .await?
@@ -166,6 +193,8 @@ fn is_package_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_release::testing::TemporaryKey;
+
     use super::*;
 
     fn select(names: &[&str], architecture: &str, has_dpkg: bool) -> Result<PathBuf, PackageError> {
@@ -175,6 +204,36 @@ mod tests {
         let facts = Facts { architecture: architecture.into(), has_dpkg, ..Facts::default() };
         let Source::File(path) = &packages.select(&facts)?.source else { panic!("not a file") };
         Ok(path.strip_prefix(dir.path()).unwrap().to_owned())
+    }
+
+    #[tokio::test]
+    async fn installation_with_keys_requires_signed_package() {
+        let prefix = tempfile::tempdir().unwrap();
+        let key = TemporaryKey::generate();
+        std::fs::create_dir_all(prefix.path().join("share/swarm")).unwrap();
+        let keys_path = prefix.path().join(swarm_release::INSTALLED_KEYS_PATH);
+        std::fs::write(keys_path, key.public_pem()).unwrap();
+
+        let release = tempfile::tempdir().unwrap();
+        let path = release.path().join("swarm-1.1.0.tar");
+        std::fs::write(&path, "abc").unwrap();
+        let sign = |key: &TemporaryKey| {
+            let packages = [("swarm-1.1.0.tar", swarm_release::Format::Tar)];
+            key.sign_directory(release.path(), "1.1.0", "1.0.0", &packages).unwrap();
+        };
+        let open = async || {
+            let mut packages = Packages::find(&path).unwrap();
+            packages.require_signature(&prefix.path().join("bin")).unwrap();
+            packages.candidates[0].read().await
+        };
+
+        assert!(matches!(open().await, Err(PackageError::Unsigned { .. })));
+        sign(&TemporaryKey::generate());
+        assert!(matches!(open().await, Err(PackageError::Release(ReleaseError::Signature { .. }))));
+        sign(&key);
+        open().await.unwrap();
+        std::fs::write(&path, "abd").unwrap();
+        assert!(matches!(open().await, Err(PackageError::Release(ReleaseError::Modified(_)))));
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use swarm_release::{MANIFEST_FILE, SignedManifest, TrustedKeys};
 use tempfile::TempPath;
 
 use crate::error::PackageError;
@@ -77,6 +78,18 @@ impl PackageFile {
         }
 
         Ok(package)
+    }
+
+    /// Fails unless the manifest in the file's directory lists it, and one of the `keys` signed it.
+    /// The host compares the upload with the same checksum, so a later change is also detected.
+    pub(super) fn verify_signature(&self, keys: &TrustedKeys) -> Result<(), PackageError> {
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        if !dir.join(MANIFEST_FILE).exists() {
+            return Err(PackageError::Unsigned { name: self.name.clone() });
+        }
+
+        let manifest = SignedManifest::read(dir)?.verify(keys)?;
+        Ok(manifest.file(&self.name)?.verify_checksum(self.size, &self.sha256)?)
     }
 
     /// Reads an archive of the local installation.

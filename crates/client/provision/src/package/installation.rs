@@ -1,5 +1,5 @@
 //! Builds an archive from the locally installed binaries, in the layout of a release archive but
-//! without documentation.
+//! without man pages and shell completions.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -35,6 +35,14 @@ const FILES: &[(&str, u32, &str)] = &[
     ),
 ];
 
+/// Files that are copied if the local installation has them, relative to its prefix. Without the
+/// keys, the new node could not verify an upgrade.
+const INSTALLED_FILES: [&str; 3] = [
+    swarm_release::INSTALLED_KEYS_PATH,
+    "share/doc/swarm/LICENSE",
+    "share/doc/swarm/THIRD-PARTY-LICENSES.txt",
+];
+
 /// Writes the archive for the binaries in `dir` to a temporary file. Performs blocking I/O.
 pub fn archive(dir: &Path) -> Result<TempPath, PackageError> {
     write_archive(dir).map_err(|source| PackageError::Archive { dir: dir.to_owned(), source })
@@ -60,6 +68,11 @@ fn write_archive(dir: &Path) -> io::Result<TempPath> {
         }
     }
 
+    let prefix = dir.parent().unwrap_or(dir);
+    for name in INSTALLED_FILES.into_iter().filter(|name| prefix.join(name).is_file()) {
+        archive.append_path_with_name(prefix.join(name), format!("{ROOT}/{name}"))?;
+    }
+
     archive.into_inner()?.flush()?;
     Ok(path)
 }
@@ -83,6 +96,21 @@ mod tests {
             let path = format!("lib/systemd/system/{}", unit.unwrap().file_name().display());
             assert!(FILES.iter().any(|(name, ..)| *name == path), "{path} is missing");
         }
+    }
+
+    #[test]
+    fn includes_trusted_keys() {
+        let prefix = tempfile::tempdir().unwrap();
+        for dir in ["bin", "share/swarm"] {
+            std::fs::create_dir_all(prefix.path().join(dir)).unwrap();
+        }
+        std::fs::write(prefix.path().join(swarm_release::INSTALLED_KEYS_PATH), "keys").unwrap();
+
+        let path = archive(&prefix.path().join("bin")).unwrap();
+
+        let mut archive = tar::Archive::new(std::fs::File::open(&path).unwrap());
+        archive.unpack(prefix.path()).unwrap();
+        assert!(prefix.path().join("swarm/share/swarm/release-keys.pem").exists());
     }
 
     #[test]

@@ -45,6 +45,9 @@ impl RemoteFlags {
         if self.package.package.is_some() || self.login.sudo_password_file.is_some() {
             bail!("--package and --sudo-password-file require the USER@HOST argument");
         }
+        if self.package.allow_unsigned {
+            bail!("--allow-unsigned requires the USER@HOST argument");
+        }
         Ok(())
     }
 }
