@@ -127,3 +127,4 @@ mod versions;
 mod volume_plugins;
 mod volumes;
 mod vulnerabilities;
+mod workflows;

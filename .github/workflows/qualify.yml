@@ -1,0 +1,52 @@
+# Runs the slow suites of docs/qualification.md, each on a separate machine.
+name: Qualification
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    container: rust:1.95.0-bookworm
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - id: list
+        run: cargo xtask qualify --list >> "$GITHUB_OUTPUT"
+
+  suite:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+    # The benchmarks are compared with results from one machine. Set the variable to that runner's label.
+    runs-on: ${{ vars.QUALIFICATION_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 360
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init --volume /tmp --volume /var/tmp
+    env:
+      # The checkout belongs to the runner's user, but the job runs as root.
+      GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
+      SUITE: ${{ matrix.suite }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: cargo xtask qualify --force "$SUITE"
+      # The page records the seed that reproduces a failure.
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
+        with:
+          name: qualification-${{ matrix.suite }}
+          path: docs/qualification.md
