@@ -13,7 +13,7 @@ use swarm_rpc::upgrades_server::UpgradesServer;
 use crate::control::{SnapshotTarget, UpgradeService};
 use crate::controller::Rollout;
 use crate::distribution::DistributionService;
-use crate::problems::FailedUpgrade;
+use crate::problems::{FailedUpgrade, PendingFinalization};
 
 /// Upgrades, rollbacks and the finalization of the cluster version.
 pub struct Upgrade {
@@ -42,6 +42,7 @@ impl Feature for Upgrade {
 
     fn add_problem_checks(&self, _: &ControlContext, checks: &mut Checks<View>) {
         checks.add(FailedUpgrade);
+        checks.add(PendingFinalization);
     }
 
     fn add_services(&self, core: &Core, services: &mut Services) {

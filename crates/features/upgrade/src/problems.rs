@@ -1,7 +1,9 @@
-//! Reports an upgrade or a rollback that has stopped.
+//! Reports an upgrade or a rollback that has stopped, and an upgrade that was not finalized.
 
 use swarm_api::UpgradeState;
 use swarm_api::time::UnixTime;
+use swarm_api::version::MinorVersion;
+use swarm_control::cluster_version::check_finalize;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -9,6 +11,11 @@ use crate::control::stored_upgrade;
 
 const UPGRADE_FAILED: Kind =
     Kind::new("upgrade-failed", Severity::Warning, "An upgrade or its rollback has stopped.");
+const UPGRADE_NOT_FINALIZED: Kind = Kind::new(
+    "upgrade-not-finalized",
+    Severity::Note,
+    "All nodes run a newer minor version than the cluster, so the next one would not start.",
+);
 
 pub(crate) struct FailedUpgrade;
 
@@ -27,5 +34,25 @@ impl Check<View> for FailedUpgrade {
         let remedy = "resolve the cause and repeat the command, or run 'swarmctl cluster upgrade \
                       rollback'";
         report.add(&UPGRADE_FAILED, Object::only("upgrade"), cause, remedy);
+    }
+}
+
+pub(crate) struct PendingFinalization;
+
+impl Check<View> for PendingFinalization {
+    fn kinds(&self) -> &'static [Kind] {
+        &[UPGRADE_NOT_FINALIZED]
+    }
+
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+        let Ok(change) = check_finalize(view, MinorVersion::of_binary()) else { return };
+        if change.from == change.to {
+            return;
+        }
+
+        let cause =
+            format!("all nodes run {}, but the cluster version is {}", change.to, change.from);
+        let remedy = "run 'swarmctl cluster upgrade finalize' when you no longer need a rollback";
+        report.add(&UPGRADE_NOT_FINALIZED, Object::only("upgrade"), cause, remedy);
     }
 }
