@@ -65,7 +65,7 @@ fn fixture_of_the_last_release_has_every_kind() {
     let key_file = std::fs::read(dir.path().join("cluster/store.key")).unwrap();
     let keys = DataKeys::from_bytes(&key_file[KEY_EPOCH_LEN..]).unwrap();
     let store = dir.path().join("cluster/raft/raft");
-    assert!(store.join("snapshot").exists(), "the fixture should have a snapshot besides the log");
+    assert!(store.join("snapshot").exists(), "the fixture should have a snapshot and a log");
     let view = OfflineReplica::read(&store, &keys).unwrap().view;
 
     // A kind that is added later becomes required when the next baseline is recorded.
