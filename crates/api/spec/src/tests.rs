@@ -27,12 +27,12 @@ fn classes() -> BTreeMap<&'static str, Class> {
         }
 
         let columns: Vec<_> = line.split_whitespace().collect();
-        let [name, _, visibility @ ("public" | "redacted"), ..] = columns[..] else {
+        let [name, visibility @ ("public" | "redacted"), ..] = columns[..] else {
             panic!("invalid line in service_fields.txt: {line}");
         };
         let class = Class {
             is_redacted: visibility == "redacted",
-            map_key: columns.get(3).copied().unwrap_or("key"),
+            map_key: columns.get(2).copied().unwrap_or("key"),
         };
         classes.insert(name, class);
     }
