@@ -46,6 +46,8 @@ jobs:
           pattern: binaries-*
           path: binaries
           merge-multiple: true
+      # Compiles xtask before the keys are available. The next step does not run the downloaded binaries.
+      - run: cargo xtask help
       # xtask rejects an empty setting, and a tag that differs from the version of the binaries.
       - shell: bash
         env:

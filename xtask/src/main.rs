@@ -57,11 +57,12 @@ usage: cargo xtask COMMAND
                      Build a signed release for x86_64 and aarch64, and add it to the download
                      site in target/dist; takes the flags of package, and [--arch ARCH]
                      [--profile release|dev] [--site-url URL] [--security-contact URI];
-                     --bin-dir, once for each architecture, skips the compilation, and
-                     --tag TAG fails unless TAG names the version in Cargo.toml
+                     --bin-dir, once for each architecture, takes the output of release build,
+                     and --tag TAG fails unless TAG names the version in Cargo.toml
   release keys DIR   Generate the signing keys
   release build      Only compile, in target/release-binaries; requires no keys
-                     [--arch ARCH] [--profile release|dev] [--output DIR]
+                     [--arch ARCH] [--profile release|dev] [--output DIR];
+                     --bin-dir DIR takes existing binaries for this machine instead
   release index --keys FILE
                      Only regenerate the apt and dnf repositories of a site
                      [--output DIR] [--site-url URL] [--security-contact URI]

@@ -6,6 +6,7 @@
 //! - [`debian`], [`rpm`] and [`archive`]: the formats.
 //! - [`glibc`]: the glibc version that the binaries require.
 //! - [`dependencies`]: the third-party software in the binaries, and its licenses.
+//! - [`manual`]: the man pages and shell completions.
 //! - [`keys`]: the publisher's signing keys.
 //! - [`manifest`]: the signed list of files, and the script that verifies and installs a package.
 
@@ -15,6 +16,7 @@ pub mod dependencies;
 pub mod glibc;
 pub mod keys;
 pub mod manifest;
+pub mod manual;
 pub mod options;
 mod rpm;
 mod tree;
@@ -43,8 +45,8 @@ pub const KEYRING_PATH: &str = "share/keyrings/swarm-archive-keyring.asc";
 pub struct Binaries {
     pub architecture: Architecture,
     pub dir: PathBuf,
-    /// A `swarmctl` that runs on this machine. It generates the man pages and shell completions.
-    pub host_swarmctl: PathBuf,
+    /// The output of [`manual::generate`]. Without it, the `swarmctl` in `dir` is run.
+    pub manual: Option<PathBuf>,
 }
 
 /// Builds the packages and prints their paths.
@@ -72,7 +74,7 @@ pub fn run(args: &[String]) -> Result<()> {
     };
 
     let binaries =
-        Binaries { architecture: Architecture::host()?, host_swarmctl: dir.join("swarmctl"), dir };
+        Binaries { architecture: Architecture::host()?, dir, manual: None };
     let output = options.create_output(&target.join("package"))?;
     let artifacts = build(&binaries, &output, &options)?;
     manifest::finish(&output, artifacts, &options)?;
@@ -97,7 +99,7 @@ pub fn build_debian(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
     let binaries = Binaries {
         architecture: Architecture::host()?,
         dir: bin_dir.to_owned(),
-        host_swarmctl: bin_dir.join("swarmctl"),
+        manual: None,
     };
     let options = Options { compression: 1, formats: vec![Format::Deb], ..Options::default() };
 

@@ -1,8 +1,9 @@
 //! `cargo xtask release`: builds a signed release for every architecture, and adds it to the
 //! download site in `target/dist`. See `docs/releasing.md` and `docs/adr/0066-release-artifacts.md`.
 //!
-//! Compiling needs no keys, and signing compiles nothing, so the two steps can run on different
-//! machines: `release build` writes the directories that `release --bin-dir` reads.
+//! Compiling needs no keys, and signing runs no code of the product or its dependencies, so the two
+//! steps can run on different machines: `release build` writes the directories that
+//! `release --bin-dir` reads.
 //!
 //! - [`toolchain`]: installs the cross-compilers and runs the builds.
 //! - [`sbom`]: the software bill of materials.
@@ -14,7 +15,6 @@ mod toolchain;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -23,7 +23,7 @@ use crate::package::dependencies::{self, NOTICES_FILE};
 use crate::package::keys::{self, Keys};
 use crate::package::manifest::{self, Artifact};
 use crate::package::options::{Format, Options, for_each_flag};
-use crate::package::{self, Binaries, glibc};
+use crate::package::{self, Binaries, glibc, manual};
 use crate::{process, setup, workspace};
 use site::{RELEASES_DIR, Settings};
 pub use toolchain::Profile;
@@ -32,6 +32,9 @@ pub use toolchain::Profile;
 const OLDEST_GLIBC: glibc::Version = glibc::Version(2, 34);
 /// Name of the static `swarmctl` in a directory of binaries.
 const STATIC_SWARMCTL: &str = "swarmctl-static";
+/// Name of the man pages and shell completions in a directory of binaries.
+const MANUAL_DIR: &str = "manual";
+const CONFLICTING_FLAGS: &str = "--arch and --profile cannot be combined with --bin-dir";
 const MISSING_KEYS: &str = "--keys is required: create them with cargo xtask release keys DIR";
 
 /// The flags that select what to compile.
@@ -54,18 +57,16 @@ impl BuildFlags {
         self.architectures.is_empty() && self.profile.is_none()
     }
 
-    fn profile(&self) -> Profile {
-        self.profile.unwrap_or(Profile::Release)
-    }
-
     /// Compiles each selected architecture into a subdirectory of `output`, and returns those.
     fn compile(&self, output: &Path) -> Result<Vec<PathBuf>> {
         setup::run(setup::Purpose::Build)?;
+        let profile = self.profile.unwrap_or(Profile::Release);
+        let host_swarmctl = toolchain::build_static_swarmctl(Architecture::host()?, profile)?;
 
         let mut dirs = Vec::new();
         for architecture in Architecture::ALL {
             if self.architectures.is_empty() || self.architectures.contains(&architecture) {
-                dirs.push(compile(architecture, self.profile(), output)?);
+                dirs.push(compile(architecture, profile, &host_swarmctl, output)?);
             }
         }
         Ok(dirs)
@@ -92,23 +93,32 @@ pub fn build(
     output: &Path,
     options: &Options,
 ) -> Result<()> {
-    let dir = compile(architecture, profile, &default_binaries_dir()?)?;
-    let artifacts = package_all(&[dir], host_swarmctl, output, options)?;
+    let dir = compile(architecture, profile, host_swarmctl, &default_binaries_dir()?)?;
+    let artifacts = package_all(&[dir], output, options)?;
     manifest::finish(output, artifacts, options)
 }
 
 fn run_build(args: &[String]) -> Result<()> {
     let mut build = BuildFlags::default();
+    let mut bin_dir = None;
     let mut output = default_binaries_dir()?;
-    for_each_flag(args, &["--arch", "--output", "--profile"], |flag, value| match flag {
-        "--output" => {
-            output = value.into();
-            Ok(())
+    for_each_flag(args, &["--arch", "--bin-dir", "--output", "--profile"], |flag, value| {
+        match flag {
+            "--bin-dir" => bin_dir = Some(PathBuf::from(value)),
+            "--output" => output = value.into(),
+            _ => build.set(flag, value)?,
         }
-        _ => build.set(flag, value),
+        Ok(())
     })?;
 
-    for dir in build.compile(&output)? {
+    let dirs = match bin_dir {
+        Some(built) => {
+            ensure!(build.is_empty(), CONFLICTING_FLAGS);
+            vec![collect(Architecture::host()?, &built, &built.join("swarmctl"), &output)?]
+        }
+        None => build.compile(&output)?,
+    };
+    for dir in dirs {
         println!("{}", dir.display());
     }
     Ok(())
@@ -168,12 +178,12 @@ fn run_release(args: &[String]) -> Result<()> {
         );
         bin_dirs = build.compile(&default_binaries_dir()?)?;
     } else {
-        ensure!(build.is_empty(), "--arch and --profile cannot be combined with --bin-dir");
+        ensure!(build.is_empty(), CONFLICTING_FLAGS);
     }
 
     // The release appears in the site only when it is complete.
     let scratch = site.join(".partial");
-    let assembled = assemble(&bin_dirs, build.profile(), &scratch, &options).and_then(|dir| {
+    let assembled = assemble(&bin_dirs, &scratch, &options).and_then(|dir| {
         fs::create_dir_all(site.join(RELEASES_DIR))?;
         Ok(fs::rename(dir, &destination)?)
     });
@@ -193,22 +203,12 @@ fn check_tag(tag: &str) -> Result<()> {
 }
 
 /// Builds the signed release from existing binaries below `scratch`, and returns its directory.
-fn assemble(
-    bin_dirs: &[PathBuf],
-    profile: Profile,
-    scratch: &Path,
-    options: &Options,
-) -> Result<PathBuf> {
-    let [output, tools, lock] = ["release", "tools", "lock"].map(|name| scratch.join(name));
-    for dir in [&output, &tools, &lock] {
-        workspace::create_empty_dir(dir)?;
-    }
+fn assemble(bin_dirs: &[PathBuf], scratch: &Path, options: &Options) -> Result<PathBuf> {
+    let [output, lock] = ["release", "lock"].map(|name| scratch.join(name));
+    workspace::create_empty_dir(&output)?;
+    workspace::create_empty_dir(&lock)?;
 
-    // A copy, because the artifacts of a CI job lose their permission to execute.
-    let host_swarmctl = tools.join("swarmctl");
-    let original = find_host_swarmctl(bin_dirs, profile)?;
-    process::capture(Command::new("install").args([&original, &host_swarmctl]))?;
-    let mut artifacts = package_all(bin_dirs, &host_swarmctl, &output, options)?;
+    let mut artifacts = package_all(bin_dirs, &output, options)?;
 
     let components = dependencies::list()?;
     let path = output.join(NOTICES_FILE);
@@ -223,28 +223,28 @@ fn assemble(
     Ok(output)
 }
 
-/// Returns a `swarmctl` for this machine. It is built if the release is only for other machines.
-fn find_host_swarmctl(bin_dirs: &[PathBuf], profile: Profile) -> Result<PathBuf> {
-    for dir in bin_dirs {
-        let swarmctl = dir.join("swarmctl");
-        if Architecture::of_binary(&swarmctl)?.is_host() {
-            return Ok(swarmctl);
-        }
-    }
-    toolchain::build_static_swarmctl(Architecture::host()?, profile)
+/// Builds the binaries of an architecture, and returns the subdirectory of `output` that has them.
+fn compile(architecture: Architecture, profile: Profile, host_swarmctl: &Path, output: &Path) -> Result<PathBuf> {
+    let built = toolchain::build_binaries(architecture, profile)?;
+    let dir = collect(architecture, &built, host_swarmctl, output)?;
+
+    let swarmctl = toolchain::build_static_swarmctl(architecture, profile)?;
+    link_or_copy(&swarmctl, &dir.join(STATIC_SWARMCTL))?;
+    Ok(dir)
 }
 
-/// Builds the binaries of an architecture, and returns the subdirectory of `output` that has them.
-fn compile(architecture: Architecture, profile: Profile, output: &Path) -> Result<PathBuf> {
+/// Puts the binaries in `built` and their manual in a subdirectory of `output`, and returns it.
+fn collect(architecture: Architecture, built: &Path, host_swarmctl: &Path, output: &Path) -> Result<PathBuf> {
     let dir = output.join(architecture.to_string());
+    // The directory is replaced, which must not delete the input.
+    let is_input = dir.canonicalize().is_ok_and(|dir| built.canonicalize().is_ok_and(|built| built.starts_with(dir)));
+    ensure!(!is_input, "{} is already the output of release build", built.display());
     workspace::create_empty_dir(&dir)?;
 
-    let built = toolchain::build_binaries(architecture, profile)?;
     for name in workspace::metadata()?.binaries {
         link_or_copy(&built.join(&name), &dir.join(&name))?;
     }
-    let swarmctl = toolchain::build_static_swarmctl(architecture, profile)?;
-    link_or_copy(&swarmctl, &dir.join(STATIC_SWARMCTL))?;
+    manual::generate(host_swarmctl, &dir.join(MANUAL_DIR))?;
     Ok(dir)
 }
 
@@ -256,7 +256,6 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
 /// Builds the packages of each directory of binaries in `output`.
 fn package_all(
     bin_dirs: &[PathBuf],
-    host_swarmctl: &Path,
     output: &Path,
     options: &Options,
 ) -> Result<Vec<Artifact>> {
@@ -272,8 +271,9 @@ fn package_all(
         toolchain::install_binutils(architecture)?;
         check_glibc(architecture, dir)?;
 
-        let host_swarmctl = host_swarmctl.to_owned();
-        let binaries = Binaries { architecture, dir: dir.clone(), host_swarmctl };
+        let manual = dir.join(MANUAL_DIR);
+        ensure!(manual.is_dir(), "{0} is not the output of release build: run cargo xtask release build --bin-dir {0}", dir.display());
+        let binaries = Binaries { architecture, dir: dir.clone(), manual: Some(manual) };
         artifacts.extend(package::build(&binaries, output, options)?);
         artifacts.extend(add_static_swarmctl(&binaries, output, options)?);
     }

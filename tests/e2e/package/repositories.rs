@@ -44,13 +44,17 @@ fn package_managers_install_only_signed_releases() {
     let swarmd = binary("swarmd");
     let real = swarmd.parent().unwrap().display();
 
-    // Only the latest release needs the real binaries.
+    // Only the latest release needs the real binaries. The others are not executable, like the
+    // artifacts of a CI job, so signing would fail if it ran them.
     let build = format!(
         "$XTASK release keys publisher
         $XTASK release keys attacker
-        release --bin-dir small --version {OLD_VERSION} --format deb --format rpm
-        release --bin-dir {real} --version {NEW_VERSION}
-        release --bin-dir small --version 1.3.0-rc.1 --format deb"
+        $XTASK release build --bin-dir small --output stubs
+        $XTASK release build --bin-dir {real} --output real
+        chmod a-x stubs/*/swarm*
+        release --bin-dir stubs/* --version {OLD_VERSION} --format deb --format rpm
+        release --bin-dir real/* --version {NEW_VERSION}
+        release --bin-dir stubs/* --version 1.3.0-rc.1 --format deb"
     );
     run(&staging, &build).ok();
 
@@ -58,6 +62,7 @@ fn package_managers_install_only_signed_releases() {
     manifest_verifies_with_installed_keys(&staging);
     sbom_lists_only_linked_components(&staging);
     published_releases_cannot_change(&staging);
+    signing_does_not_follow_links_of_a_build(&staging);
     install_script_downloads_latest_release(&staging);
     apt_upgrades_and_rolls_back(&staging);
     apt_rejects_modifications(&staging);
@@ -100,13 +105,20 @@ fn sbom_lists_only_linked_components(staging: &TempDir) {
 }
 
 fn published_releases_cannot_change(staging: &TempDir) {
-    let again = format!("release --bin-dir small --version {OLD_VERSION}");
+    let again = format!("release --bin-dir stubs/* --version {OLD_VERSION}");
     assert_fails(staging, &again, "a published release must not change");
 
     let index = "$XTASK release index --keys publisher/keys.pem --output modified";
     let script = format!("copy_site; corrupt modified/releases/{OLD_VERSION}/*.deb; {index}");
     assert_fails(staging, &script, "does not match its manifest");
     assert_fails(staging, &format!("forge_site; {index}"), "is not signed by a trusted key");
+}
+
+fn signing_does_not_follow_links_of_a_build(staging: &TempDir) {
+    let script = "cp -a --link stubs/* hostile
+        ln -s $PWD/publisher/keys.pem hostile/manual/swarmctl-keys.1
+        release --bin-dir hostile --version 1.4.0";
+    assert_fails(staging, script, "swarmctl-keys.1 is not a regular file");
 }
 
 fn install_script_downloads_latest_release(staging: &TempDir) {

@@ -25,7 +25,7 @@ corrupt() {
 forge_site() {
     if [ ! -d forged ]; then
         $XTASK release --keys attacker/keys.pem --output forged --compression 0 $SETTINGS \
-            --bin-dir small --version 1.1.0 --format deb --format rpm
+            --bin-dir stubs/* --version 1.1.0 --format deb --format rpm
     fi
     rm -rf modified
     cp -a --link forged modified
