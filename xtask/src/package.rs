@@ -73,8 +73,7 @@ pub fn run(args: &[String]) -> Result<()> {
         }
     };
 
-    let binaries =
-        Binaries { architecture: Architecture::host()?, dir, manual: None };
+    let binaries = Binaries { architecture: Architecture::host()?, dir, manual: None };
     let output = options.create_output(&target.join("package"))?;
     let artifacts = build(&binaries, &output, &options)?;
     manifest::finish(&output, artifacts, &options)?;
@@ -96,11 +95,8 @@ pub fn build(binaries: &Binaries, output: &Path, options: &Options) -> Result<Ve
 /// Builds the Debian package of this machine's binaries in `bin_dir`, and returns its path in
 /// `output`, an absolute path. It is only lightly compressed, because it is meant for tests.
 pub fn build_debian(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
-    let binaries = Binaries {
-        architecture: Architecture::host()?,
-        dir: bin_dir.to_owned(),
-        manual: None,
-    };
+    let binaries =
+        Binaries { architecture: Architecture::host()?, dir: bin_dir.to_owned(), manual: None };
     let options = Options { compression: 1, formats: vec![Format::Deb], ..Options::default() };
 
     workspace::create_empty_dir(output)?;

@@ -224,7 +224,12 @@ fn assemble(bin_dirs: &[PathBuf], scratch: &Path, options: &Options) -> Result<P
 }
 
 /// Builds the binaries of an architecture, and returns the subdirectory of `output` that has them.
-fn compile(architecture: Architecture, profile: Profile, host_swarmctl: &Path, output: &Path) -> Result<PathBuf> {
+fn compile(
+    architecture: Architecture,
+    profile: Profile,
+    host_swarmctl: &Path,
+    output: &Path,
+) -> Result<PathBuf> {
     let built = toolchain::build_binaries(architecture, profile)?;
     let dir = collect(architecture, &built, host_swarmctl, output)?;
 
@@ -234,10 +239,17 @@ fn compile(architecture: Architecture, profile: Profile, host_swarmctl: &Path, o
 }
 
 /// Puts the binaries in `built` and their manual in a subdirectory of `output`, and returns it.
-fn collect(architecture: Architecture, built: &Path, host_swarmctl: &Path, output: &Path) -> Result<PathBuf> {
+fn collect(
+    architecture: Architecture,
+    built: &Path,
+    host_swarmctl: &Path,
+    output: &Path,
+) -> Result<PathBuf> {
     let dir = output.join(architecture.to_string());
     // The directory is replaced, which must not delete the input.
-    let is_input = dir.canonicalize().is_ok_and(|dir| built.canonicalize().is_ok_and(|built| built.starts_with(dir)));
+    let is_input = dir
+        .canonicalize()
+        .is_ok_and(|dir| built.canonicalize().is_ok_and(|built| built.starts_with(dir)));
     ensure!(!is_input, "{} is already the output of release build", built.display());
     workspace::create_empty_dir(&dir)?;
 
@@ -254,11 +266,7 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// Builds the packages of each directory of binaries in `output`.
-fn package_all(
-    bin_dirs: &[PathBuf],
-    output: &Path,
-    options: &Options,
-) -> Result<Vec<Artifact>> {
+fn package_all(bin_dirs: &[PathBuf], output: &Path, options: &Options) -> Result<Vec<Artifact>> {
     for format in options.formats.iter().filter(|format| !process::is_installed(format.tool())) {
         setup::install(&[format.tool_package()])?;
     }
@@ -272,7 +280,11 @@ fn package_all(
         check_glibc(architecture, dir)?;
 
         let manual = dir.join(MANUAL_DIR);
-        ensure!(manual.is_dir(), "{0} is not the output of release build: run cargo xtask release build --bin-dir {0}", dir.display());
+        ensure!(
+            manual.is_dir(),
+            "{0} is not the output of release build: run cargo xtask release build --bin-dir {0}",
+            dir.display()
+        );
         let binaries = Binaries { architecture, dir: dir.clone(), manual: Some(manual) };
         artifacts.extend(package::build(&binaries, output, options)?);
         artifacts.extend(add_static_swarmctl(&binaries, output, options)?);
