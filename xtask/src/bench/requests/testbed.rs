@@ -16,6 +16,7 @@ use crate::process;
 
 /// The port of every server.
 pub const PORT: u16 = 7000;
+const PUBLISHED_PORT: u16 = 7001;
 /// Addresses of the client and the server on the bare link.
 const LINK_ADDRESSES: [&str; 2] = ["10.212.0.1", "10.212.0.2"];
 /// Their addresses in the tunnel of `wireguard-go`.
@@ -38,10 +39,19 @@ impl Network {
             Self::Plain => "plain",
         }
     }
+
+    /// Returns the paths that are measured. A published port always uses the ingress network, which
+    /// is encrypted like the default one.
+    fn paths(self) -> &'static [Path] {
+        match self {
+            Self::Default => &[Path::Task, Path::VirtualIp, Path::PublishedPort],
+            Self::Plain => &[Path::Task, Path::VirtualIp],
+        }
+    }
 }
 
 /// The address by which a client connects to a service.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Path {
     Task,
     VirtualIp,
@@ -50,8 +60,6 @@ pub enum Path {
 }
 
 impl Path {
-    const ALL: &'static [Self] = &[Self::Task, Self::VirtualIp, Self::PublishedPort];
-
     pub fn name(self) -> &'static str {
         match self {
             Self::Task => "task address",
@@ -99,7 +107,7 @@ impl Testbed {
         let nodes = system.nodes()?;
         let name = format!("bench-{}", network.name());
         let prefix = format!("10.211.{}.", network as u8);
-        let published_port = PORT + 1 + network as u16;
+        let is_published = system.can_balance() && network.paths().contains(&Path::PublishedPort);
 
         let mut create = system.cli_command(&["network", "create", "--driver=overlay"])?;
         create.arg(format!("--subnet={prefix}0/24"));
@@ -109,9 +117,9 @@ impl Testbed {
         process::capture(create.arg(&name))?;
 
         let server_name = format!("{name}-server");
-        let publish = format!("--publish={published_port}:{PORT}");
+        let publish = format!("--publish={PUBLISHED_PORT}:{PORT}");
         let mut server_flags = vec!["--network", &name];
-        if system.can_balance() {
+        if is_published {
             server_flags.push(&publish);
         }
         let server = start_task(system, &server_name, &nodes[1], &server_flags)?;
@@ -130,9 +138,12 @@ impl Testbed {
         let address = find_address(&process::capture(&mut inspect)?, &prefix)?;
         routes.push(Route { paths: &[Path::VirtualIp], client, address, port: PORT });
 
-        let client = nodes[2].netns();
-        let address = nodes[0].address.clone();
-        routes.push(Route { paths: &[Path::PublishedPort], client, address, port: published_port });
+        if is_published {
+            let client = nodes[2].netns();
+            let address = nodes[0].address.clone();
+            let paths = &[Path::PublishedPort];
+            routes.push(Route { paths, client, address, port: PUBLISHED_PORT });
+        }
         Ok(Self { network, server, routes })
     }
 }
@@ -201,7 +212,7 @@ impl Links {
         let addresses = if network == Network::Default { TUNNEL_ADDRESSES } else { LINK_ADDRESSES };
 
         let address = addresses[1].to_owned();
-        let route = Route { paths: Path::ALL, client, address, port: PORT };
+        let route = Route { paths: network.paths(), client, address, port: PORT };
         Testbed { network, server, routes: vec![route] }
     }
 }
