@@ -78,11 +78,6 @@ impl StateDir {
         self.root.join("scanner")
     }
 
-    /// Returns the directory of the packages and the installer of `cluster upgrade`.
-    pub fn upgrade_dir(&self) -> PathBuf {
-        self.root.join("upgrade")
-    }
-
     /// Returns the directory of the Raft store.
     pub fn raft_dir(&self) -> PathBuf {
         self.root.join("raft")

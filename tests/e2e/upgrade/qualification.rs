@@ -9,6 +9,18 @@ use super::{Fixture, assert_fails};
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(180);
 
 impl Fixture {
+    /// Adds a singleton to each of the `nodes`. CI has none, because a restart can outlast a lease
+    /// on an overloaded machine.
+    fn with_singletons(self, nodes: &[&str]) -> Self {
+        for node in nodes {
+            let name = format!("db-{node}");
+            let flags = format!("--singleton --constraint node.hostname=={node}");
+            self.cluster.create_idle(&name, &flags);
+            self.cluster.wait_running("m1", &name, 1);
+        }
+        self
+    }
+
     /// Waits until the status, as `node` reports it, has a line with all of the `words`.
     fn wait_for_status(&self, node: &str, words: &[&str]) {
         eventually_within(UPGRADE_TIMEOUT, &format!("the status has {words:?}"), || {
@@ -26,7 +38,7 @@ impl Fixture {
 #[test]
 #[ignore = "needs root"]
 fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
-    let fixture = Fixture::new(3, 2, &[]);
+    let fixture = Fixture::new(3, 2, &[]).with_singletons(&["m1", "w2"]);
     let releases = &fixture.releases;
     let release = releases.working();
 
@@ -77,9 +89,13 @@ fn failed_checks_change_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-fn node_without_traffic_reinstalls_the_old_version() {
-    let fixture = Fixture::new(1, 1, &[]);
+fn node_that_crashes_or_has_no_traffic_reinstalls_the_old_version() {
+    let fixture = Fixture::new(1, 1, &[]).with_singletons(&["m1", "w1"]);
     let containers = fixture.cluster.container_pids();
+
+    fixture.without_disruption(|| {
+        assert_fails(fixture.upgrade(&fixture.releases.crashing()), "m1: the daemon exited");
+    });
 
     assert_fails(fixture.upgrade(&fixture.releases.isolating()), "m1: no traffic passes to w1");
 
@@ -116,8 +132,22 @@ fn upgrade_resumes_after_a_leader_change_and_a_power_failure() {
 
 #[test]
 #[ignore = "needs root"]
+fn rollback_continues_past_a_worker_that_rejects_it() {
+    let fixture = Fixture::new(1, 1, &[]);
+    fixture.upgrade(&fixture.releases.working()).ok();
+
+    // A worker that joins with the new version has no such directory either.
+    std::fs::remove_dir_all(fixture.cluster.state_dir("w1").join("upgrade")).unwrap();
+
+    assert_fails(fixture.run(&["rollback"]), "w1: 'cluster upgrade' did not upgrade this node");
+    fixture.wait_for_status("m1", &["manager", &fixture.releases.old_version]);
+    fixture.wait_for_status("m1", &["worker", &fixture.releases.new_version]);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn ten_nodes_upgrade_within_two_minutes() {
-    let fixture = Fixture::new(3, 7, &[]);
+    let fixture = Fixture::new(3, 7, &[]).with_singletons(&["w1"]);
     let release = fixture.releases.working();
 
     fixture.without_disruption(|| {

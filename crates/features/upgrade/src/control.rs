@@ -115,7 +115,9 @@ async fn check_nodes(
     members: &[Member],
     request: &CheckUpgradeRequest,
 ) -> Result<Vec<MissingPackage>, ApiError> {
-    let nodes: Vec<&Node> = view.all::<Node>().collect();
+    let mut nodes: Vec<&Node> = view.all::<Node>().collect();
+    nodes.sort_by(|a, b| a.trusted_name().cmp(b.trusted_name()));
+
     let mut calls = Vec::new();
     for node in &nodes {
         calls.push(check_node(context, view, node, members, request));

@@ -1,7 +1,8 @@
 //! Runs the stored upgrade: starts each batch, checks its nodes, and records their outcomes.
 //!
 //! A batch is stored before any node learns of it, and each call is idempotent, so a new leader
-//! simply repeats the calls. Only the timers are lost, which extends the deadlines.
+//! simply repeats the calls. It loses the timers, which extends the deadlines, and tries the
+//! workers that have failed to roll back once more.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use crate::control::stored_upgrade;
-use crate::plan::{self, Member, Step};
+use crate::plan::{self, Circumstances, Member, Step};
 use crate::{health, remote};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,6 +45,8 @@ pub(crate) struct Rollout {
     last_change: Mutex<(ClusterUpgrade, Instant)>,
     /// For each attempt: whether its node is healthy, and since when.
     health: Mutex<BTreeMap<String, (bool, Instant)>>,
+    /// See [`Circumstances::skipped`].
+    skipped: Mutex<BTreeMap<String, String>>,
 }
 
 impl Controller for Rollout {
@@ -71,7 +74,10 @@ impl Controller for Rollout {
         let members = plan::members(&view, &self.context.managers.statuses());
         let stalled_for = self.time_since_change(&upgrade);
         let updated = if upgrade.installs.is_empty() {
-            self.take_step(&upgrade, plan::next_step(&upgrade, &members, stalled_for)).await?
+            let skipped = self.skipped.lock().clone();
+            let has_autolock = view.cluster().is_some_and(plan::has_autolock);
+            let circumstances = Circumstances { stalled_for, skipped, has_autolock };
+            self.take_step(&upgrade, plan::next_step(&upgrade, &members, &circumstances)).await?
         } else {
             self.poll_batch(&view, &upgrade, &members, stalled_for).await
         };
@@ -86,11 +92,15 @@ impl Controller for Rollout {
 impl Rollout {
     pub fn new(context: ControlContext, replica: Replica) -> Self {
         let last_change = Mutex::new((ClusterUpgrade::default(), Instant::now()));
-        Self { context, replica, last_change, health: Mutex::default() }
+        Self { context, replica, last_change, health: Mutex::default(), skipped: Mutex::default() }
     }
 
+    /// Returns the time for which `upgrade` has been unchanged, and forgets any previous one.
     fn time_since_change(&self, upgrade: &ClusterUpgrade) -> Duration {
         let mut last_change = self.last_change.lock();
+        if last_change.0.id != upgrade.id {
+            self.skipped.lock().clear();
+        }
         if last_change.0 != *upgrade {
             *last_change = (upgrade.clone(), Instant::now());
         }
@@ -186,7 +196,13 @@ impl Rollout {
                 Progress::Pending(_) if stalled_for < INSTALL_TIMEOUT => continue,
                 Progress::Pending(reason) => Err(format!("timed out: {reason}")),
             };
-            let outcome = outcome.map_err(|error| format!("{}: {error}", member.name));
+            let outcome = match outcome.map_err(|error| format!("{}: {error}", member.name)) {
+                Err(error) if install.is_rollback && !member.is_manager() => {
+                    self.skipped.lock().insert(member.id.clone(), error);
+                    Ok(())
+                }
+                outcome => outcome,
+            };
             plan::finish_install(&mut updated, install, &outcome);
         }
         updated

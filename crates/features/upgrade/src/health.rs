@@ -20,14 +20,19 @@ pub(crate) fn is_conclusive(is_healthy: bool, lasted: Duration) -> bool {
     lasted >= if is_healthy { SETTLE_TIME } else { UNHEALTHY_TIMEOUT }
 }
 
-/// Returns whether `task` had been stable, and has failed since an install `started_at`.
+/// Returns whether `task` had been stable, and was killed or lost since an install `started_at`.
 pub(crate) fn has_failed_since(task: &Task, started_at: UnixTime) -> bool {
     // These times come from the leader's clock, unlike the one in the status.
     let meta = task.meta.unwrap_or_default();
     let created_at = meta.created_at.map_or(UnixTime::EPOCH, UnixTime::from);
     let updated_at = meta.updated_at.map_or(UnixTime::EPOCH, UnixTime::from);
 
-    matches!(task.state(), TaskState::Failed | TaskState::Rejected)
+    // A program that has chosen its exit code says nothing about the daemon.
+    let container = task.status.as_ref().and_then(|status| status.container.as_ref());
+    let has_exited = container.is_some_and(|container| (1..128).contains(&container.exit_code));
+
+    task.state() == TaskState::Failed
+        && !has_exited
         && updated_at >= started_at
         && started_at.saturating_duration_since(created_at) >= STABLE_AGE
 }
@@ -47,7 +52,7 @@ pub(crate) fn check_paths(paths: &[PeerPath], peers: &[&Member]) -> Result<(), S
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{Meta, TaskStatus};
+    use swarm_api::{ContainerStatus, Meta, TaskStatus};
 
     use super::*;
     use crate::plan::Role;
@@ -58,22 +63,25 @@ mod tests {
 
     #[test]
     fn only_a_new_failure_of_a_stable_task_counts() {
-        let counts = |state: TaskState, created: i64, updated: i64| {
+        let counts = |state: TaskState, exit_code: i32, created: i64, updated: i64| {
             let meta = Meta {
                 created_at: Some(at(created).into()),
                 updated_at: Some(at(updated).into()),
                 ..Meta::default()
             };
-            let status = TaskStatus { state: state.into(), ..TaskStatus::default() };
+            let container = Some(ContainerStatus { exit_code, ..ContainerStatus::default() });
+            let status = TaskStatus { state: state.into(), container, ..TaskStatus::default() };
             let task = Task { meta: Some(meta), status: Some(status), ..Task::default() };
             has_failed_since(&task, at(1000))
         };
 
-        assert!(counts(TaskState::Failed, 0, 1001));
-        assert!(!counts(TaskState::Failed, 0, 999));
-        assert!(!counts(TaskState::Failed, 990, 1001));
-        assert!(!counts(TaskState::Complete, 0, 1001));
-        assert!(!counts(TaskState::Shutdown, 0, 1001));
+        assert!(counts(TaskState::Failed, 137, 0, 1001));
+        assert!(!counts(TaskState::Failed, 137, 0, 999));
+        assert!(!counts(TaskState::Failed, 137, 990, 1001));
+        assert!(counts(TaskState::Failed, 0, 0, 1001));
+        assert!(!counts(TaskState::Failed, 1, 0, 1001));
+        assert!(!counts(TaskState::Complete, 137, 0, 1001));
+        assert!(!counts(TaskState::Shutdown, 137, 0, 1001));
     }
 
     #[test]

@@ -175,8 +175,11 @@ pub(crate) fn rollback(cluster: &Cluster, id: String) -> Result<ClusterUpgrade, 
 }
 
 fn check_restartable(cluster: &Cluster) -> Result<(), PlanError> {
-    let has_autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
-    if has_autolock { Err(PlanError::Autolock) } else { Ok(()) }
+    if has_autolock(cluster) { Err(PlanError::Autolock) } else { Ok(()) }
+}
+
+pub(crate) fn has_autolock(cluster: &Cluster) -> bool {
+    cluster.spec.as_ref().is_some_and(|spec| spec.autolock)
 }
 
 /// Groups the nodes that do not run `version` into batches, in the order of their installation.
@@ -226,27 +229,51 @@ pub(crate) enum Step {
     Fail(String),
 }
 
-/// Returns the next step. `stalled_for` is the time since the upgrade or the leader last changed.
+/// The inputs of the plan other than the stored upgrade and the nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Circumstances {
+    /// Time since the upgrade or the leader last changed.
+    pub stalled_for: Duration,
+    /// The errors of the workers that have failed to roll back, by node ID.
+    pub skipped: BTreeMap<String, String>,
+    pub has_autolock: bool,
+}
+
+/// Returns the next step.
 pub(crate) fn next_step(
     upgrade: &ClusterUpgrade,
     members: &[Member],
-    stalled_for: Duration,
+    circumstances: &Circumstances,
 ) -> Step {
+    let Circumstances { stalled_for, skipped, has_autolock } = circumstances;
     if !upgrade.error.is_empty() {
         return Step::Fail(upgrade.error.clone());
     }
 
-    let step = try_next_step(upgrade, members);
-    let reason = match step {
-        Err(blockers) => {
-            format!("not all nodes are ready and reachable ({})", list_names(&blockers))
+    // One worker must not keep the managers on a bad release, so its error is reported last.
+    let mut remaining = Vec::new();
+    let mut errors = Vec::new();
+    for member in members {
+        match skipped.get(&member.id) {
+            Some(error) if !member.runs(&upgrade.to_version) => errors.push(error.clone()),
+            _ => remaining.push(member.clone()),
         }
-        Ok(Step::TransferLeadership(_)) if stalled_for >= STALL_TIMEOUT => {
+    }
+
+    let reason = match try_next_step(upgrade, &remaining) {
+        Ok(Step::Complete) if !errors.is_empty() => return Step::Fail(abbreviate(&errors, "; ")),
+        Ok(Step::Install(_)) if *has_autolock => {
+            return Step::Fail(PlanError::Autolock.to_string());
+        }
+        Ok(Step::TransferLeadership(_)) if *stalled_for >= STALL_TIMEOUT => {
             "no other manager took over the leadership".to_owned()
         }
         Ok(step) => return step,
+        Err(blockers) => {
+            format!("not all nodes are ready and reachable ({})", list_names(&blockers))
+        }
     };
-    if stalled_for < STALL_TIMEOUT { Step::Wait } else { Step::Fail(reason) }
+    if *stalled_for < STALL_TIMEOUT { Step::Wait } else { Step::Fail(reason) }
 }
 
 /// Returns the next step, or the unhealthy nodes that prevent it.

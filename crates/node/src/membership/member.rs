@@ -243,7 +243,7 @@ impl Member {
                 host.engine.clone(),
                 agent.session(),
             ))
-            .add_service(swarm_upgrade::node::server(host.state_dir.upgrade_dir(), agent.session()))
+            .add_service(swarm_upgrade::node::server(&host.args.state_dir, agent.session()))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
 
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone())

@@ -25,7 +25,9 @@ pub enum NodeError {
     #[error("the current release must be {running}, but is {release}")]
     NotCurrent { release: Version, running: Version },
     /// The node has joined with its version, or was upgraded manually.
-    #[error("'cluster upgrade' did not upgrade this node from {0}: install that version manually")]
+    #[error(
+        "'cluster upgrade' did not upgrade this node from {0}: install that version manually, or remove the node"
+    )]
     NotPredecessor(Version),
     /// The release lacks the format or the architecture of this node.
     #[error("release {version} has no {format} package for {}", std::env::consts::ARCH)]
@@ -42,6 +44,9 @@ pub enum NodeError {
     /// Another attempt has not finished.
     #[error("another installation is in progress")]
     Busy,
+    /// Another program is installing packages.
+    #[error("the package manager was locked for {0} s")]
+    PackageManagerBusy(u64),
     /// A program failed, for the given reason.
     #[error("{program} failed: {reason}")]
     Command { program: String, reason: String },

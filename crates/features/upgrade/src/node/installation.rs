@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::fs::{FlockOperation, fcntl_lock};
 use swarm_release::{Artifact, Format, Manifest, TrustedKeys};
 
 use super::{NodeError, command};
@@ -79,6 +80,19 @@ impl Installation {
 
         extract(package, dir)?;
         Ok(dir.to_owned())
+    }
+
+    /// Returns whether another process holds the lock of the package manager.
+    pub fn is_locked(&self) -> bool {
+        let path = match self.method {
+            Method::Deb => "/var/lib/dpkg/lock-frontend",
+            Method::Rpm => "/var/lib/rpm/.rpm.lock",
+            Method::Tar { .. } => return false,
+        };
+
+        // Closing the file releases the lock again.
+        let Ok(file) = File::options().write(true).open(path) else { return false };
+        fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
     }
 
     /// Installs an unpacked package, whether it is older or newer, and repairs an interrupted

@@ -23,6 +23,9 @@ use super::store::{Store, is_finished};
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A crash must be noticed quickly, because singleton leases expire while no daemon runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which another program may hold the lock of the package manager.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(300);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Number of starts of the installer in which it tries the new package.
 const MAX_STARTS: u32 = 2;
 /// With doubling delays, the attempts span four minutes, in which a lock of dpkg may be released.
@@ -34,6 +37,7 @@ const REVERT_DELAY: Duration = Duration::from_secs(1);
 trait Host {
     /// Does the part of an installation that changes nothing, unless it is done already.
     fn unpack(&mut self, package: &str) -> Result<(), NodeError>;
+    fn is_package_manager_busy(&mut self) -> bool;
     /// Installs a package and restarts the daemon.
     fn install(&mut self, package: &str) -> Result<(), NodeError>;
     fn has_daemon_exited(&mut self) -> bool;
@@ -55,7 +59,7 @@ pub fn run_installer(dir: &Path, process: Option<(i32, Vec<OsString>)>) -> Resul
     let installation = Installation::detect(Path::new(&job.program))?;
     let unpack_dir = store.unpack_dir();
     let mut host = ThisHost { installation, daemon, unpack_dir, unpacked: BTreeMap::new() };
-    run_job(&store, job, &mut host)?;
+    run_job(&store, job, &mut host);
 
     host.daemon.remove_installer_unit()?;
     let _ = swarm_disk::remove_tree(&host.unpack_dir);
@@ -63,35 +67,42 @@ pub fn run_installer(dir: &Path, process: Option<(i32, Vec<OsString>)>) -> Resul
     Ok(())
 }
 
-fn run_job(store: &Store, mut job: InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
+fn run_job(store: &Store, mut job: InstallJob, host: &mut impl Host) {
     job.starts += 1;
+    let outcome = install_or_revert(store, &mut job, host);
 
+    // This has no limit, because the alternative is worse: an installer that exits is started
+    // again, and would restart the daemon each time while the admin tries to free disk space.
+    while let Err(error) = enter(store, &mut job, outcome) {
+        tracing::warn!(%error, "failed to record the end of the installation; retrying");
+        host.sleep(SAVE_RETRY_DELAY);
+    }
+}
+
+/// Returns the final phase of the job.
+fn install_or_revert(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> InstallPhase {
     if job.phase() != InstallPhase::Reverting {
-        // The fallback is unpacked in advance, to shorten the time without a working daemon.
-        let unpacked = host.unpack(&job.fallback_package).and_then(|()| host.unpack(&job.package));
-        let is_unchanged = unpacked.is_err() && job.starts == 1;
+        let prepared = prepare(store, job, host);
+        let is_unchanged = prepared.is_err() && job.starts == 1;
 
-        let Err(error) = unpacked.and_then(|()| install(store, &mut job, host)) else {
+        let Err(error) = prepared.and_then(|()| install(store, job, host)) else {
             tracing::info!(package = job.package, "installed the release");
-            return enter(store, &mut job, InstallPhase::Installed);
+            return InstallPhase::Installed;
         };
         job.error = error.to_string();
         if is_unchanged {
-            return enter(store, &mut job, InstallPhase::Reverted);
+            return InstallPhase::Reverted;
         }
     }
 
     tracing::warn!(reason = job.error, "reinstalling the previous release");
     // A full disk must not prevent the attempt.
-    let _ = enter(store, &mut job, InstallPhase::Reverting);
-    match revert(&job, host) {
-        Ok(()) => enter(store, &mut job, InstallPhase::Reverted),
-        Err(error) => {
-            tracing::error!(%error, "failed to reinstall the previous release");
-            job.error = format!("{}, and the previous release failed too: {error}", job.error);
-            enter(store, &mut job, InstallPhase::RevertFailed)
-        }
-    }
+    let _ = enter(store, job, InstallPhase::Reverting);
+    let Err(error) = revert(job, host) else { return InstallPhase::Reverted };
+
+    tracing::error!(%error, "failed to reinstall the previous release");
+    job.error = format!("{}, and the previous release failed too: {error}", job.error);
+    InstallPhase::RevertFailed
 }
 
 fn enter(store: &Store, job: &mut InstallJob, phase: InstallPhase) -> Result<(), NodeError> {
@@ -99,13 +110,33 @@ fn enter(store: &Store, job: &mut InstallJob, phase: InstallPhase) -> Result<(),
     store.save_job(job)
 }
 
-fn install(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
+/// Takes the steps that do not affect the installation.
+fn prepare(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
     if job.starts > MAX_STARTS {
         return Err(NodeError::Interrupted);
     }
 
-    // This is repeated even if the verification had begun, because the files were not synced yet.
-    enter(store, job, InstallPhase::Installing)?;
+    // The fallback is unpacked in advance, to shorten the time without a working daemon.
+    host.unpack(&job.fallback_package)?;
+    host.unpack(&job.package)?;
+    wait_for_package_manager(host)?;
+
+    // A job that was being verified starts over too, because its files were not synced yet.
+    enter(store, job, InstallPhase::Installing)
+}
+
+/// Waits for automatic updates of the host, during which dpkg and rpm would fail immediately.
+fn wait_for_package_manager(host: &mut impl Host) -> Result<(), NodeError> {
+    for _ in 0..LOCK_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
+        if !host.is_package_manager_busy() {
+            return Ok(());
+        }
+        host.sleep(POLL_INTERVAL);
+    }
+    Err(NodeError::PackageManagerBusy(LOCK_TIMEOUT.as_secs()))
+}
+
+fn install(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
     host.install(&job.package)?;
 
     enter(store, job, InstallPhase::Verifying)?;
@@ -174,6 +205,10 @@ impl Host for ThisHost {
         self.daemon.prepare()?;
         self.installation.install(&self.unpacked[package])?;
         self.daemon.restart(&self.installation.program)
+    }
+
+    fn is_package_manager_busy(&mut self) -> bool {
+        self.installation.is_locked()
     }
 
     fn has_daemon_exited(&mut self) -> bool {

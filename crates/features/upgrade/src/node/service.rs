@@ -26,6 +26,8 @@ use super::store::{Store, is_finished};
 use super::{NodeError, admission, daemon};
 use crate::transfer;
 
+/// Subdirectory of the state directory. It outlasts a membership, as the installation does.
+const DIR: &str = "upgrade";
 /// Upper bound for the size of a package's files, relative to the size of the package.
 const EXPANSION_FACTOR: u64 = 4;
 
@@ -36,12 +38,13 @@ pub struct NodeUpgradeService {
     session: watch::Receiver<SessionState>,
 }
 
-/// Returns the service of a node that keeps its packages in `dir`, and resumes a job that a reboot
+/// Returns the service of a node that keeps its packages below `state_dir`, and resumes a job that a reboot
 /// has interrupted. Must be called on a runtime.
 pub fn server(
-    dir: PathBuf,
+    state_dir: &Path,
     session: watch::Receiver<SessionState>,
 ) -> NodeUpgradeServer<NodeUpgradeService> {
+    let dir = state_dir.join(DIR);
     let store = Store { dir: std::path::absolute(&dir).unwrap_or(dir) };
     let local = Arc::new(Mutex::new(Local { store, program: own_path() }));
 

@@ -46,14 +46,18 @@ fn reversed() -> ClusterUpgrade {
 }
 
 fn step(upgrade: &ClusterUpgrade, members: &str) -> Step {
-    next_step(upgrade, &nodes(members), Duration::ZERO)
+    next_step(upgrade, &nodes(members), &Circumstances::default())
+}
+
+fn stalled() -> Circumstances {
+    Circumstances { stalled_for: STALL_TIMEOUT, ..Circumstances::default() }
 }
 
 /// Runs the plan to its end, and returns its steps.
 fn simulate(upgrade: &ClusterUpgrade, mut members: Vec<Member>) -> Vec<String> {
     let mut log = Vec::new();
     for _ in 0..100 {
-        match next_step(upgrade, &members, Duration::ZERO) {
+        match next_step(upgrade, &members, &Circumstances::default()) {
             Step::Install(ids) => {
                 for member in members.iter_mut().filter(|member| ids.contains(&member.id)) {
                     member.version = Some(version(&upgrade.to_version));
@@ -116,13 +120,13 @@ fn unhealthy_node_pauses_and_then_stops_an_upgrade() {
         assert_eq!(step(&upgrade(), members), Step::Wait, "{members}");
     }
 
-    let step = next_step(&upgrade(), &nodes("l w1!"), STALL_TIMEOUT);
+    let step = next_step(&upgrade(), &nodes("l w1!"), &stalled());
     assert_eq!(step, Step::Fail("not all nodes are ready and reachable (w1)".into()));
 }
 
 #[test]
 fn failed_leadership_transfer_stops_an_upgrade() {
-    let step = next_step(&upgrade(), &nodes("l f1+"), STALL_TIMEOUT);
+    let step = next_step(&upgrade(), &nodes("l f1+"), &stalled());
     assert!(matches!(step, Step::Fail(_)), "{step:?}");
 }
 
@@ -132,6 +136,29 @@ fn rollback_skips_unhealthy_workers_but_does_not_complete_without_them() {
     assert_eq!(step(&reversed(), "l+ w1+! w2"), Step::Install(ids("l")));
     assert_eq!(step(&reversed(), "l w1+! w2"), Step::Wait);
     assert_eq!(step(&reversed(), "l w1! w2"), Step::Complete);
+}
+
+#[test]
+fn rollback_reports_a_failed_worker_after_all_other_nodes() {
+    let skipped = BTreeMap::from([("w1".to_owned(), "w1: rejected".to_owned())]);
+    let circumstances = Circumstances { skipped, ..Circumstances::default() };
+    let step = |members: &str| next_step(&reversed(), &nodes(members), &circumstances);
+
+    assert_eq!(step("l+ w1+ w2+"), Step::Install(ids("w2")));
+    assert_eq!(step("l+ w1+ w2"), Step::Install(ids("l")));
+    assert_eq!(step("l w1+ w2"), Step::Fail("w1: rejected".into()));
+    // The admin has reinstalled or removed the worker in the meantime.
+    assert_eq!(step("l w1 w2"), Step::Complete);
+    assert_eq!(step("l w2"), Step::Complete);
+}
+
+#[test]
+fn enabling_autolock_stops_an_upgrade_before_the_next_restart() {
+    let circumstances = Circumstances { has_autolock: true, ..Circumstances::default() };
+    let step = |members: &str| next_step(&upgrade(), &nodes(members), &circumstances);
+
+    assert_eq!(step("l f1+ f2"), Step::Fail(PlanError::Autolock.to_string()));
+    assert_eq!(step("l+ f1+ f2+"), Step::Complete);
 }
 
 #[test]

@@ -10,6 +10,10 @@ struct FakeHost {
     failing: (&'static str, u32),
     /// The package with a daemon that exits.
     crashing: &'static str,
+    /// Time until the package manager is unlocked.
+    locked_for: Duration,
+    /// A directory that appears after the first delay, like space on a full disk.
+    late_dir: Option<PathBuf>,
     installed: Vec<String>,
     is_synced: bool,
     slept: Duration,
@@ -36,6 +40,10 @@ impl Host for FakeHost {
         self.attempt(&format!("install {package}"))
     }
 
+    fn is_package_manager_busy(&mut self) -> bool {
+        self.slept < self.locked_for
+    }
+
     fn has_daemon_exited(&mut self) -> bool {
         self.installed.last().is_some_and(|package| package == self.crashing)
     }
@@ -47,6 +55,9 @@ impl Host for FakeHost {
 
     fn sleep(&mut self, duration: Duration) {
         self.slept += duration;
+        if let Some(dir) = self.late_dir.take() {
+            std::fs::create_dir(dir).unwrap();
+        }
     }
 }
 
@@ -68,7 +79,7 @@ fn run_from(start: (InstallPhase, u32), verdict: (&str, &str), host: &mut FakeHo
         fallback_package: "old".into(),
         ..InstallJob::default()
     };
-    run_job(&store, job, host).unwrap();
+    run_job(&store, job, host);
     store.job().unwrap().unwrap()
 }
 
@@ -156,4 +167,26 @@ fn continues_to_revert_after_a_reboot() {
     let job = run_from((InstallPhase::Reverting, 1), ACCEPTED, &mut host);
     assert_eq!(job.phase(), InstallPhase::Reverted);
     assert_eq!(host.installed, ["old"]);
+}
+
+#[test]
+fn waits_for_the_package_manager_without_touching_the_daemon() {
+    let mut host = FakeHost { locked_for: LOCK_TIMEOUT / 2, ..FakeHost::default() };
+    assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::Installed);
+
+    let mut host = FakeHost { locked_for: LOCK_TIMEOUT * 2, ..FakeHost::default() };
+    assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::Reverted);
+    assert!(host.installed.is_empty());
+}
+
+#[test]
+fn installs_nothing_while_the_job_cannot_be_saved() {
+    let temp = tempfile::tempdir().unwrap();
+    let store = Store { dir: temp.path().join("late") };
+    let mut host = FakeHost { late_dir: Some(store.dir.clone()), ..FakeHost::default() };
+
+    run_job(&store, InstallJob::default(), &mut host);
+
+    assert_eq!(store.job().unwrap().unwrap().phase(), InstallPhase::Reverted);
+    assert!(host.installed.is_empty());
 }
