@@ -118,6 +118,7 @@ fn check_without_recorded_version(cluster: &Cluster, old: &Path, new: &Path, rem
         line.map(str::to_owned).ok_or_else(|| log.clone())
     });
     assert_contains(&last_line, remedy);
+    assert!(!last_line.contains("recover"), "{last_line}");
     restart(cluster, "m1", new);
 
     // The worker is rejected by the manager, and cannot join again either.

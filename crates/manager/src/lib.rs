@@ -32,5 +32,6 @@ pub mod simulation;
 pub use self::leader::bootstrap::ClusterSeed;
 pub use manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage};
 pub use swarm_raft_store::{
-    Change, Commit, DataKeys, Member as ManagerMember, RemovalImpact, View, quorum as quorum_of,
+    Change, Commit, DataKeys, Member as ManagerMember, RemovalImpact, StoreError, View,
+    quorum as quorum_of,
 };

@@ -17,7 +17,7 @@ use swarm_budget::Pool;
 use swarm_ca::{Credentials, Identity};
 use swarm_controller::clock::Clock;
 use swarm_manager::raft::discovery::AnnounceResult;
-use swarm_manager::{Manager, ManagerConfig, Mode, NodeStorage};
+use swarm_manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage, StoreError};
 use swarm_overlay_net::NodeNet;
 use swarm_rpc::manager_discovery_server::ManagerDiscoveryServer;
 use swarm_rpc::node_engine_server::NodeEngineServer;
@@ -111,13 +111,7 @@ impl Member {
             host.manager_routes.reject_with(CLONE);
         } else if member.identity().role == NodeRole::Manager {
             let result = member.inner.start_manager(Mode::Restart { manager_addrs }).await;
-            result.with_context(|| {
-                format!(
-                    "failed to start the manager (if no other manager has the state in {}, run \
-                     'swarmd recover' to restore the cluster from a snapshot)",
-                    host.state_dir.raft_dir().display()
-                )
-            })?;
+            result.map_err(|error| explain_start_failure(error, host))?;
         }
 
         member.spawn_background_tasks().await;
@@ -534,6 +528,21 @@ impl MemberInner {
         tracing::info!(?role, "node role changed");
         Ok(())
     }
+}
+
+/// Suggests a recovery only for a corrupted store. Any other store is intact, for example one that
+/// needs a newer daemon, and a recovery would discard the changes since the snapshot.
+fn explain_start_failure(error: anyhow::Error, host: &Host) -> anyhow::Error {
+    let cause = error.downcast_ref::<ManagerError>();
+    if !matches!(cause, Some(ManagerError::Store(StoreError::Corrupted(_)))) {
+        return error.context("failed to start the manager");
+    }
+
+    error.context(format!(
+        "failed to start the manager (if no other manager has the state in {}, run 'swarmd \
+         recover' to restore the cluster from a snapshot)",
+        host.state_dir.raft_dir().display()
+    ))
 }
 
 /// Binds the listener for other nodes.
