@@ -109,7 +109,8 @@ impl Installation {
             Method::Rpm => {
                 installer = Command::new("rpm");
                 installer.args(["--upgrade", "--oldpackage", "--replacepkgs", "--replacefiles"]);
-                installer.arg(unpacked);
+                // Unlike dpkg, rpm does not sync by default.
+                installer.args(["--define", "_flush_io 1"]).arg(unpacked);
             }
             Method::Tar { root, prefix } => {
                 installer = Command::new("sh");
@@ -124,19 +125,15 @@ impl Installation {
 
     /// Makes the installed files durable.
     pub fn sync(&self) -> Result<(), NodeError> {
-        let dir = self.bin_dir();
-        let Method::Tar { root, prefix } = &self.method else {
-            // Only the package manager knows its files, and rpm does not sync them.
-            let filesystem = File::open(dir).map_err(NodeError::io("open", dir))?;
-            return rustix::fs::syncfs(filesystem)
-                .map_err(|e| NodeError::io("sync", dir)(e.into()));
-        };
+        // The package managers have synced their files. Syncing the whole filesystem instead would
+        // wait for the writes of all containers.
+        let Method::Tar { root, prefix } = &self.method else { return Ok(()) };
 
         let list = PathBuf::from(format!("{root}{prefix}/{FILE_LIST}"));
         let listed = fs::read_to_string(&list).map_err(NodeError::io("read", &list))?;
         let entries = listed.lines().filter(|line| !line.is_empty());
         let paths = entries.map(|line| PathBuf::from(format!("{root}{line}")));
-        for path in paths.chain([dir.to_owned()]) {
+        for path in paths.chain([self.bin_dir().to_owned()]) {
             // The list also has the files that the admin has deleted.
             let Ok(file) = File::open(&path) else { continue };
             file.sync_all().map_err(NodeError::io("sync", &path))?;
