@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use support::{eventually, eventually_within};
+use support::{eventually, eventually_within, under_route_load};
 
 use super::{Fixture, assert_fails};
 
+/// The helpers that hand over to their new version while they serve traffic.
+const HELPERS: [&str; 2] = ["swarmd-dns", "swarmd-proxy"];
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(180);
 
 impl Fixture {
@@ -39,12 +41,29 @@ impl Fixture {
 #[ignore = "needs root"]
 fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
     let fixture = Fixture::new(3, 2, &[]).with_singletons(&["m1", "w2"]);
-    let releases = &fixture.releases;
+    let Fixture { cluster, releases, .. } = &fixture;
     let release = releases.working();
 
-    fixture.without_disruption(|| {
+    cluster.create_web("site", "--route http://site.test:80 --replicas 2");
+    cluster.wait_running("m1", "site", 2);
+    let proxies = [cluster.address("m1")];
+    eventually("the route is served", || {
+        let (load, ()) = under_route_load(&proxies, "site.test", 20, || fixture.wait_for_mesh());
+        if load.total() > 0 && load.failed.is_empty() { Ok(()) } else { Err(load.to_string()) }
+    });
+
+    for name in HELPERS {
+        releases.replace_helper(name);
+    }
+
+    let scenario = || {
         fixture.upgrade(&release).ok();
         fixture.assert_versions(&releases.new_version);
+        for name in HELPERS {
+            eventually("the new helper runs", || {
+                if releases.is_new_helper_running(name) { Ok(()) } else { Err(name.to_owned()) }
+            });
+        }
 
         fixture.run(&["rollback"]).ok();
         fixture.assert_versions(&releases.old_version);
@@ -53,7 +72,12 @@ fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
         fixture.run(&["finalize"]).ok();
         assert_fails(fixture.run(&["rollback"]), "was finalized");
         fixture.assert_versions(&releases.new_version);
-    });
+    };
+    let (load, ()) =
+        under_route_load(&proxies, "site.test", 20, || fixture.without_disruption(scenario));
+
+    println!("route: {load}");
+    assert!(load.total() > 0 && load.failed.is_empty(), "{load}\n{:#?}", load.failed);
     fixture.wait_for_status("m1", &["Upgrade from", "finalized"]);
 }
 

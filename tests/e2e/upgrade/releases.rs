@@ -2,7 +2,7 @@
 //! wrapper for a binary outside the archive, because debug binaries are too large to hash and copy.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -48,6 +48,23 @@ impl Releases {
 
     pub fn old_archive(&self) -> PathBuf {
         self.dir.path().join(&self.old_version).join(ARCHIVE)
+    }
+
+    /// Gives the new version its own file of a helper program, as a real package does. The daemon
+    /// then replaces the running process.
+    pub fn replace_helper(&self, name: &str) {
+        let path = self.new_binaries.path(name);
+        fs::remove_file(&path).unwrap();
+        Outcome::run(Command::new("cp").arg(binary(name)).arg(path)).ok();
+    }
+
+    /// Returns whether a process runs the file that [`Self::replace_helper`] has created.
+    pub fn is_new_helper_running(&self, name: &str) -> bool {
+        let identity = |path: PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let expected = identity(self.new_binaries.path(name));
+
+        let mut processes = fs::read_dir("/proc").unwrap().flatten();
+        processes.any(|process| identity(process.path().join("exe")) == expected)
     }
 
     pub fn working(&self) -> PathBuf {
