@@ -123,9 +123,11 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {
-            // Nodes that fail together reach their deadlines up to a period apart.
+            // Nodes that fail together reach their deadlines up to a period apart. During
+            // congestion, they are further apart, and live nodes miss their deadlines too.
+            let horizon = Instant::now() + period * 2 - tolerance / 2;
             let mut silent: HashSet<IdBuf<Node>> = down.iter().cloned().collect();
-            silent.extend(shared.sessions.due_within(period * 2));
+            silent.extend(shared.sessions.due_at(horizon));
             silent.extend(missing_since.keys().cloned());
             let pauses_eviction = is_mass_failure(&view, &silent, shared.clock.now());
 

@@ -356,11 +356,9 @@ impl Sessions {
         self.by_node.lock().values().map(|session| *session.deadline.lock()).min()
     }
 
-    /// Returns the IDs of the nodes that miss their deadline within `time` unless they send a
-    /// heartbeat.
-    pub(super) fn due_within(&self, time: Duration) -> Vec<IdBuf<Node>> {
-        let then = Instant::now() + time;
-        let due = self.all().into_iter().filter(|session| session.is_overdue(then));
+    /// Returns the IDs of the nodes whose current deadline is not later than `time`.
+    pub(super) fn due_at(&self, time: Instant) -> Vec<IdBuf<Node>> {
+        let due = self.all().into_iter().filter(|session| session.is_overdue(time));
         due.map(|session| session.node_id.clone()).collect()
     }
 

@@ -52,9 +52,8 @@ async fn pauses_if_no_node_reaches_a_new_leader() {
     assert_eq!(paused(&world), 3);
 }
 
-/// Returns the seconds until a silent node is marked down, while twelve others send a heartbeat every
-/// `interval` seconds.
-async fn seconds_until_down(interval: u64) -> u64 {
+/// Starts a cluster of 13 nodes that has no congestion yet.
+async fn start_large_cluster() -> (World, TestDispatcher, Vec<Agent>) {
     let names: Vec<String> = (0..13).map(|number| format!("n{number}")).collect();
     let world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let leader = start_dispatcher(&world.store);
@@ -64,6 +63,13 @@ async fn seconds_until_down(interval: u64) -> u64 {
     }
     // The registrations themselves count as congestion.
     keep_alive(&leader, &agents, 10).await;
+    (world, leader, agents)
+}
+
+/// Returns the seconds until a silent node is marked down, while twelve others send a heartbeat every
+/// `interval` seconds.
+async fn seconds_until_down(interval: u64) -> u64 {
+    let (world, leader, agents) = start_large_cluster().await;
 
     let started_at = tokio::time::Instant::now();
     while node_state(&world, "n0") != NodeState::NodeDown {
@@ -80,6 +86,24 @@ async fn silent_node_has_more_time_while_many_heartbeats_are_late() {
     // This interval is late, but the first such heartbeats precede the silent node's deadline.
     let congested = seconds_until_down(2).await;
     assert!((30..=40).contains(&congested), "{congested} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_heartbeats_do_not_make_one_failure_a_mass_failure() {
+    // The offset varies the age of the live nodes' heartbeats when the silent node is marked down.
+    for offset in 1..=5 {
+        let (world, leader, agents) = start_large_cluster().await;
+        for _ in 0..offset {
+            sleep_secs(1.0).await;
+            keep_alive(&leader, &agents[1..], 1).await;
+        }
+
+        while node_state(&world, "n0") != NodeState::NodeDown {
+            keep_alive(&leader, &agents[1..], 1).await;
+            sleep_secs(4.0).await;
+        }
+        assert!(!world.get_node("n0").is_eviction_paused(), "offset {offset}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
