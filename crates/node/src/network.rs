@@ -7,11 +7,13 @@ use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use swarm_agent::http_proxy::{self, HttpProxyConfig, ProcessConfig};
 use swarm_overlay_net::{NetConfig, NetError, NodeNet, VXLAN_PORT};
 use swarm_sandbox::{DnsProcessConfig, NetOpener, Sandboxes, SandboxesConfig};
+use swarm_throttle::Backoff;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
@@ -25,6 +27,10 @@ const WIREGUARD_BINARY: &str = "swarmd-wireguard";
 const DNS_BINARY: &str = "swarmd-dns";
 /// Underlay address used outside a cluster. It is unreachable from other nodes.
 const STANDALONE_UNDERLAY: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+/// Delays after a failed removal of the boot rules. They are short, because tasks wait for it.
+const BOOT_RULES_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
+const BOOT_RULES_ATTEMPTS: usize = 5;
 
 /// The data plane and the sandboxes of this node.
 pub struct NodeNetwork {
@@ -149,11 +155,16 @@ async fn open_data_plane(config: NetConfig) -> Result<NodeNet, NetError> {
     Ok(net)
 }
 
-/// Only logs a failure, because the remaining rules affect nothing but the tasks of operators.
+/// Only logs failures, because the remaining rules affect nothing but the tasks of operators.
 async fn remove_boot_rules() {
-    let removed = tokio::task::spawn_blocking(swarm_overlay_net::boot::remove_rules).await;
-    if let Err(error) = removed.map_err(NetError::from).and_then(|result| result) {
+    for delay in BOOT_RULES_BACKOFF.delays().take(BOOT_RULES_ATTEMPTS) {
+        let removed = tokio::task::spawn_blocking(swarm_overlay_net::boot::remove_rules).await;
+        let Err(error) = removed.map_err(NetError::from).and_then(|result| result) else {
+            return;
+        };
+
         tracing::warn!(%error, "failed to remove the boot rules");
+        tokio::time::sleep(delay).await;
     }
 }
 
