@@ -115,7 +115,7 @@ impl Endpoints {
 
     async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
         match endpoint {
-            Endpoint::Unix(path) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+            Endpoint::Unix(path) => Ok(Box::new(swarm_platform::socket::connect(path).await?)),
             Endpoint::Tcp { host, port } => {
                 let Some(credentials) = &self.tls_files else {
                     return Err(io::Error::other(

@@ -156,7 +156,6 @@ use swarm_rpc::usage_client::UsageClient;
 use swarm_rpc::vulnerabilities_client::VulnerabilitiesClient;
 use swarm_rpc::watch_client::WatchClient;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::interceptor::InterceptedService;
@@ -198,7 +197,7 @@ impl Client {
     /// Creates a client for the Unix socket at `socket`. The connection is established on the first
     /// call.
     pub fn new(socket: PathBuf) -> Self {
-        let connect = move || UnixStream::connect(socket.clone());
+        let connect = move || swarm_platform::socket::connect(socket.clone());
         Self::connect_lazy(Endpoint::from_static(PLACEHOLDER_URI), connect)
     }
 

@@ -30,6 +30,7 @@ use crate::commands::context::ContextCommand;
 use crate::commands::events::EventsFlags;
 use crate::commands::image::{ImageCommand, ImageShortcut};
 use crate::commands::inspect_any::InspectFlags;
+#[cfg(target_os = "linux")]
 use crate::commands::lab::LabCommand;
 use crate::commands::man_pages::ManualFlags;
 use crate::commands::manifest::ManifestCommand;
@@ -151,6 +152,7 @@ enum Command {
     /// Remove the stored credentials for a registry
     Logout(LogoutFlags),
     /// Manage a local multi-node test cluster
+    #[cfg(target_os = "linux")]
     #[command(subcommand)]
     Lab(LabCommand),
     /// Show the client and daemon version information
@@ -229,8 +231,10 @@ fn with_bool_value(arg: Arg) -> Arg {
 pub async fn run(cli: Cli) -> Result<()> {
     let target = &cli.target;
     match cli.command {
+        #[cfg(target_os = "linux")]
         Command::Lab(command) => command.run().await,
         Command::Stack(StackCommand::Config(flags)) => flags.run().await,
+        #[cfg(target_os = "linux")]
         Command::Stack(StackCommand::Convert(flags)) => flags.run().await,
         Command::Logout(flags) => flags.run().await,
         Command::Version(flags) => flags.run(target).await,
@@ -240,6 +244,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::ClusterGroup(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
         Command::Ui(flags) => flags.run(target).await,
+        #[cfg(target_os = "linux")]
         Command::System(SystemCommand::DialStdio(flags)) => flags.run(target).await,
         command => run_with_client(command, &Client::connect(target).await?).await,
     }
@@ -275,8 +280,9 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.
-        Command::Lab(_)
-        | Command::Logout(_)
+        #[cfg(target_os = "linux")]
+        Command::Lab(_) => Ok(()),
+        Command::Logout(_)
         | Command::Version(_)
         | Command::Cluster(_)
         | Command::ClusterGroup(_)

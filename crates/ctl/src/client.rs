@@ -15,7 +15,6 @@ use swarm_client::endpoint::Endpoint;
 use swarm_client::volume::REPOSITORY_TIMEOUT;
 use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
 use swarm_rpc::{InfoRequest, InfoResponse};
-use tokio::net::UnixStream;
 use tonic::{Response, Status};
 
 use crate::client::target::DaemonTarget;
@@ -48,11 +47,15 @@ impl Deref for Client {
 /// Checks that a daemon is listening on the Unix socket at `path`. `host` is the address to use in
 /// error messages.
 async fn probe_socket(path: &Path, host: &str) -> Result<()> {
-    match UnixStream::connect(path).await {
+    match swarm_platform::socket::connect(path).await {
         Ok(_) => Ok(()),
         // The daemon has just exited; the call will wait for it to restart.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(()),
         Err(error) => Err(match error.kind() {
+            io::ErrorKind::NotFound if !cfg!(target_os = "linux") => anyhow!(
+                "{host} does not exist, and swarmd runs only on Linux: select a cluster with \
+                 'swarmctl context use', or specify ssh://USER@HOST with -H"
+            ),
             io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => anyhow!(
                 "swarmd is not running at {host}: start it or specify another daemon with -H or \
                  SWARM_HOST"

@@ -19,6 +19,7 @@ fn main() -> ExitCode {
         };
     }
 
+    swarm_platform::terminal::enable_escape_sequences();
     let cli = match swarm_ctl::Cli::parse_args(&args) {
         Ok(cli) => cli,
         Err(error) if is_help_or_version(&error) => error.exit(),

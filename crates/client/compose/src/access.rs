@@ -1,6 +1,7 @@
 //! Access to the files that a load may read. All I/O goes through [`FileAccess`]. Errors never
 //! include file contents.
 
+#[cfg(target_os = "linux")]
 mod directory;
 mod host;
 mod memory;
@@ -9,6 +10,7 @@ use std::fmt::Debug;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+#[cfg(target_os = "linux")]
 pub use directory::ConfinedDirectory;
 pub use host::HostFiles;
 pub use memory::{MemoryFiles, PartialFiles};

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use swarm_platform::path::LIST_SEPARATOR;
+
 use crate::diagnostic::{Diagnostic, Report};
 use crate::files::{self, Variables};
 use crate::options::LoadOptions;
@@ -104,7 +106,7 @@ fn listed_files(options: &LoadOptions, list: &str, env: &Variables, dir: &Path) 
     let separator = env.get("COMPOSE_PATH_SEPARATOR").filter(|separator| !separator.is_empty());
     // Only the host has a working directory that is distinct from the project.
     let dir = if options.access.is_host() { Path::new("") } else { dir };
-    let names = list.split(separator.map_or(":", String::as_str));
+    let names = list.split(separator.map_or(LIST_SEPARATOR, String::as_str));
     names.map(|name| Source::File(dir.join(name))).collect()
 }
 

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_platform::path::{HOME_ENV, to_posix};
+
 use crate::access::FileAccess;
 use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::{dotenv, path};
@@ -72,7 +74,7 @@ impl LoadContext {
     pub fn resolve_path(&self, text: &str) -> PathBuf {
         match Path::new(text).strip_prefix("~") {
             Ok(rest) if self.access.is_host() => {
-                let home = self.env.get("HOME").map_or("/", String::as_str);
+                let home = self.env.get(HOME_ENV).map_or("/", String::as_str);
                 path::clean(&Path::new(home).join(rest))
             }
             _ => path::join(&self.base_dir, text),
@@ -81,13 +83,14 @@ impl LoadContext {
 
     /// Resolves the source of a bind mount, which is a path on the node that runs the task.
     pub fn resolve_bind_source(&self, source: &str) -> Result<String, BindSourceError> {
-        if !source.starts_with('/') && !self.access.is_host() {
+        // A local path of Windows cannot exist on a node.
+        if !source.starts_with('/') && (!self.access.is_host() || cfg!(windows)) {
             return Err(BindSourceError::Relative(source.to_owned()));
         }
 
         let path = self.resolve_path(source);
         match path.to_str() {
-            Some(text) => Ok(text.to_owned()),
+            Some(_) => Ok(to_posix(&path).into_owned()),
             None => Err(BindSourceError::NotUtf8 { given: source.to_owned(), path }),
         }
     }

@@ -40,7 +40,9 @@ pub mod env_file;
 pub mod interpolate;
 pub mod volume;
 
-pub use access::{ConfinedDirectory, FileAccess, HostFiles, MemoryFiles, PartialFiles};
+#[cfg(target_os = "linux")]
+pub use access::ConfinedDirectory;
+pub use access::{FileAccess, HostFiles, MemoryFiles, PartialFiles};
 pub use convert::{effective_capabilities, scoped_name};
 pub use diagnostic::{ComposeErrors, Diagnostic, Position};
 pub use interpolate::{InterpolateError, Interpolated, interpolate};

@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use swarm_api::ComposeFile;
 
+use swarm_platform::path::to_posix;
+
 use crate::diagnostic::{ComposeErrors, Diagnostic, Position, Report};
 use crate::files::{self, LoadContext, Variables};
 use crate::node::{Node, Value};
@@ -133,7 +135,7 @@ impl State {
                 let text = context.read_text(given);
                 let text = text.map_err(|error| discovery::read_error(given, &error))?;
                 let path = files::from_working_dir(&*context.access, given)?;
-                let name = path::relative(&context.base_dir, &path).display().to_string();
+                let name = to_posix(&path::relative(&context.base_dir, &path)).into_owned();
                 let file = ComposeFile { name, text, referenced: false };
                 self.parse(path, given.display().to_string().into(), file)
             }
@@ -287,7 +289,7 @@ impl Loader<'_> {
         let text = self.settings.context.read_text(&path);
         let text = text.map_err(|error| self.read_error(file, reference, &error))?;
 
-        let source = ComposeFile { name: file.display().to_string(), text, referenced: true };
+        let source = ComposeFile { name: to_posix(file).into_owned(), text, referenced: true };
         let name = self.display_path(file).display().to_string();
         self.state.parse(path, name.into(), source)
     }

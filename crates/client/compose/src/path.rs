@@ -21,7 +21,12 @@ pub fn clean(path: &Path) -> PathBuf {
 /// Joins `text` to `dir`, unless it is absolute or relative to the home directory.
 pub fn join(dir: &Path, text: &str) -> PathBuf {
     let path = Path::new(text);
-    if path.starts_with("~") { clean(path) } else { clean(&dir.join(path)) }
+    // On Windows, joining would add the drive of `dir` to the absolute path of a node.
+    if path.starts_with("~") || text.starts_with('/') {
+        clean(path)
+    } else {
+        clean(&dir.join(path))
+    }
 }
 
 /// Returns the directory of the file at `path`.

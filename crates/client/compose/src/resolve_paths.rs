@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use swarm_platform::path::to_posix;
+
 use crate::diagnostic::Report;
 use crate::files::{LoadContext, Variables};
 use crate::node::{Entry, Node, Value};
@@ -91,15 +93,15 @@ pub fn rebase(root: &mut Node, dir: &Path, interpolated: bool) {
 
 /// Formats a clean path, in which the empty path is the current directory.
 fn to_text(path: &Path) -> String {
-    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
+    if path.as_os_str().is_empty() { ".".to_owned() } else { to_posix(path).into_owned() }
 }
 
 /// Prepends `dir` to a path with variables. A path that starts with `$` is left unchanged because
 /// its value is not known yet.
 fn prepend_dir(text: &mut String, dir: &Path) {
-    if !text.starts_with(['/', '$', '~']) {
+    if !text.starts_with(['/', '$', '~']) && !Path::new(text).is_absolute() {
         // The path is interpolated later, so a dollar sign in the directory must be escaped.
-        let dir = Path::new(".").join(dir).display().to_string().replace('$', "$$");
+        let dir = to_posix(&Path::new(".").join(dir)).replace('$', "$$");
         *text = format!("{dir}/{}", text.trim_start_matches("./"));
     }
 }

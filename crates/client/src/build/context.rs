@@ -9,6 +9,7 @@ use swarm_build_context::Entry;
 use swarm_build_context::scan::{Selection, read_error, scan};
 use swarm_build_context::wire::{self, FileSet, Header};
 use swarm_dockerfile::Ignore;
+use swarm_platform::path::to_posix;
 
 use super::options::{BuildOptions, DOCKERFILE, STDIN_PATH};
 
@@ -55,7 +56,7 @@ impl BuildContext {
         if options.dockerfile_inline.is_none()
             && let Ok(relative) = dockerfile_path.canonicalize()?.strip_prefix(&dir)
         {
-            dockerfile_name = relative.display().to_string();
+            dockerfile_name = to_posix(relative).into_owned();
         }
 
         // A Dockerfile with its own ignore file selects other files. If it shared the cached
@@ -80,10 +81,10 @@ impl BuildContext {
     /// Returns whether the context would contain the absolute path `path`, if it existed.
     pub fn includes(&self, path: &Path) -> bool {
         let relative = self.dir.as_ref().and_then(|dir| path.strip_prefix(dir).ok());
-        relative.is_some_and(|path| !self.ignore.is_ignored(&path.to_string_lossy()))
+        relative.is_some_and(|path| !self.ignore.is_ignored(&to_posix(path)))
     }
 
-    /// Lists the files without opening them.
+    /// Lists the files.
     pub fn list(&self) -> io::Result<Vec<Entry>> {
         let Some(dir) = &self.dir else { return Ok(Vec::new()) };
 
@@ -91,11 +92,7 @@ impl BuildContext {
         let ignored =
             if self.ignore.has_exceptions() { Selection::Exclude } else { Selection::ExcludeTree };
         let filter = |path: &Path| {
-            if self.ignore.is_ignored(&path.to_string_lossy()) {
-                ignored
-            } else {
-                Selection::Include
-            }
+            if self.ignore.is_ignored(&to_posix(path)) { ignored } else { Selection::Include }
         };
         scan(dir, filter, SystemTime::now())
     }

@@ -18,7 +18,10 @@ pub enum ConfigError {
     Endpoint(#[from] InvalidEndpoint),
     #[error(transparent)]
     Name(#[from] swarm_api::name::NameError),
-    #[error("failed to locate the context directory: set SWARM_CONFIG or HOME")]
+    #[error(
+        "failed to locate the context directory: set SWARM_CONFIG or {}",
+        swarm_platform::path::HOME_ENV
+    )]
     NoDirectory,
     #[error("context {0} not found: run 'swarmctl context ls' to list contexts")]
     NotFound(String),

@@ -1,16 +1,13 @@
 //! Atomic creation of files and directories that only the owner can read, for storing keys.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use swarm_platform::fs::{check_private_location, create_private_file};
 use tempfile::{NamedTempFile, TempDir};
 
 use super::error::{ConfigError, Result};
-
-/// File mode for keys: readable and writable by the owner only.
-const PRIVATE_MODE: u32 = 0o600;
 
 /// Temporary directory that is renamed to its destination when complete, and removed if dropped
 /// earlier.
@@ -27,6 +24,7 @@ impl StagingDir {
         }
 
         let parent = parent_dir(dest);
+        check_private_location(parent).map_err(ConfigError::io("create", dest))?;
         let temp_dir = TempDir::with_prefix_in(".swarmctl-", parent)
             .map_err(ConfigError::io("create a temporary directory in", parent))?;
         Ok(Self { dest: dest.to_owned(), temp_dir })
@@ -34,7 +32,10 @@ impl StagingDir {
 
     /// Moves the directory to its destination.
     pub fn finish(self) -> Result<()> {
-        // `rename` atomically replaces an empty directory.
+        // `rename` atomically replaces an empty directory, except on Windows.
+        if cfg!(windows) {
+            let _ = fs::remove_dir(&self.dest);
+        }
         fs::rename(self.temp_dir.path(), &self.dest)
             .map_err(ConfigError::io("create", &self.dest))?;
 
@@ -56,12 +57,13 @@ pub fn write_private_file(path: &Path, data: &[u8]) -> Result<()> {
 }
 
 fn write_new(path: &Path, data: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path)?;
+    let mut file = create_private_file(path)?;
     file.write_all(data)?;
     file.sync_all()
 }
 
 fn write_new_atomically(path: &Path, data: &[u8]) -> io::Result<()> {
+    check_private_location(parent_dir(path))?;
     let mut file = NamedTempFile::new_in(parent_dir(path))?;
     file.write_all(data)?;
     file.as_file().sync_all()?;

@@ -5,6 +5,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use swarm_platform::path::HOME_ENV;
+
 use super::context::{Context, KEY_FILE, META_FILE, TlsFiles};
 use super::error::{ConfigError, Result};
 use super::private_file::StagingDir;
@@ -29,7 +31,7 @@ impl ContextStore {
 
         let config_home = match env_path("XDG_CONFIG_HOME") {
             Some(dir) => dir,
-            None => env_path("HOME").ok_or(ConfigError::NoDirectory)?.join(".config"),
+            None => env_path(HOME_ENV).ok_or(ConfigError::NoDirectory)?.join(".config"),
         };
         Ok(Self(config_home.join("swarmctl")))
     }

@@ -4,9 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use swarm_client::build::{BuildOptions, BuildSecrets};
-use swarm_client::deploy::ServiceBuild;
-use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source, Stack, StackBuild};
+use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source};
 use swarm_git::protocol::Channel;
 use swarm_git::{SourceError, limits};
 
@@ -47,56 +45,5 @@ fn load(
     })
     .map_err(SourceError::invalid_content)?;
 
-    Ok(from_stack(&stack))
-}
-
-/// Returns the input of the deployment pipeline for a loaded stack.
-pub fn from_stack(stack: &Stack) -> ConvertedStack {
-    let spec = stack.to_spec();
-
-    let mut builds = Vec::new();
-    for (index, (service, declaration)) in stack.services.iter().zip(&spec.services).enumerate() {
-        let Some(build) = &service.build else { continue };
-        builds.push(ServiceBuild {
-            index,
-            key: service.key.clone(),
-            location: format!("{}.build", declaration.location),
-            options: build_options(build.clone()),
-            secrets: build_secrets(build),
-            input_digest: None,
-        });
-    }
-
-    ConvertedStack { spec, builds, warnings: stack.warnings.clone() }
-}
-
-fn build_secrets(build: &StackBuild) -> BuildSecrets {
-    BuildSecrets(build.secrets.iter().map(|(id, spec)| (id.clone(), spec.data.clone())).collect())
-}
-
-fn build_options(build: StackBuild) -> BuildOptions {
-    BuildOptions {
-        context: build.context,
-        dockerfile: build.dockerfile_inline.is_none().then_some(build.dockerfile),
-        dockerfile_inline: build.dockerfile_inline,
-        tags: build.tags,
-        target: build.target,
-        args: build.args.into_iter().map(|(name, value)| (name, Some(value))).collect(),
-        labels: build.labels,
-        platforms: build.platforms,
-        network: build.network,
-        entitlements: build.entitlements,
-        extra_hosts: build.extra_hosts.iter().map(|line| line.replacen('=', ":", 1)).collect(),
-        cache_from: build.cache_from,
-        no_cache: build.no_cache,
-        pull: build.pull,
-        no_cache_filter: build.no_cache_filter,
-        additional_contexts: build.additional_contexts,
-        shm_size: build.shm_size,
-        ulimits: build
-            .ulimits
-            .into_iter()
-            .map(|limit| (limit.name, (limit.soft, limit.hard)))
-            .collect(),
-    }
+    Ok(ConvertedStack::from(&stack))
 }

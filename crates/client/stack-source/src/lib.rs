@@ -13,20 +13,35 @@
 //!
 //! Only the binary uses `swarm-git-sandbox`, so that `swarmctl` does not require libseccomp. The
 //! same applies to `swarm-sops`.
+//!
+//! The confinement requires Linux. On other platforms, this crate has only the types of a conversion
+//! and a [`Converter`] that rejects every request.
 #![forbid(unsafe_code)]
 
+#[cfg(target_os = "linux")]
 mod cache;
+#[cfg(target_os = "linux")]
 mod checkout;
+#[cfg(target_os = "linux")]
 pub mod convert;
+#[cfg_attr(not(target_os = "linux"), path = "converter/unsupported.rs")]
 mod converter;
+#[cfg(target_os = "linux")]
 mod launcher;
+#[cfg(target_os = "linux")]
 pub mod protocol;
+#[cfg(target_os = "linux")]
 pub mod sops;
 mod stack;
 
+#[cfg(target_os = "linux")]
 pub use cache::CheckoutCache;
+#[cfg(target_os = "linux")]
 pub use checkout::Checkout;
 pub use converter::Converter;
+#[cfg(target_os = "linux")]
 pub use launcher::StackHelper;
 pub use stack::{ConvertRequest, ConvertedStack, LoadOptions};
-pub use swarm_git::{Credentials, ErrorKind, PROGRAM, Repository, SourceError};
+#[cfg(target_os = "linux")]
+pub use swarm_git::PROGRAM;
+pub use swarm_git::{Credentials, ErrorKind, Repository, SourceError};

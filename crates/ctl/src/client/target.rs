@@ -39,6 +39,7 @@ impl DaemonTarget {
     }
 
     /// Returns the socket path of the selected daemon. Fails if the daemon is not local.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only dial-stdio calls it"))]
     pub fn local_socket(&self) -> Result<PathBuf> {
         match self.resolve()?.endpoints.as_slice() {
             [Endpoint::Unix(path)] => Ok(path.clone()),

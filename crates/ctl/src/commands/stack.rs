@@ -37,6 +37,7 @@ pub enum StackCommand {
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
     /// Convert an untrusted Compose file to an encoded stack spec
+    #[cfg(target_os = "linux")]
     #[command(hide = true)]
     Convert(convert::ConvertFlags),
     /// Create or update a stack from Compose files
@@ -83,6 +84,7 @@ impl StackCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Config(flags) => flags.run().await,
+            #[cfg(target_os = "linux")]
             Self::Convert(flags) => flags.run().await,
             Self::Deploy(flags) => flags.run(client).await,
             Self::Diff(flags) => flags.run(client).await,

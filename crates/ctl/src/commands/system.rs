@@ -1,6 +1,7 @@
 //! `swarmctl system`: disk usage, events and cleanup of unused data on a node.
 
 mod df;
+#[cfg(target_os = "linux")]
 mod dial_stdio;
 mod prune;
 
@@ -37,6 +38,7 @@ pub enum SystemCommand {
     /// Remove unused containers, networks and images
     Prune(prune::PruneFlags),
     /// Proxy the stdio stream to the daemon connection (used for ssh://)
+    #[cfg(target_os = "linux")]
     #[command(hide = true)]
     DialStdio(dial_stdio::DialStdioFlags),
 }
@@ -49,6 +51,7 @@ impl SystemCommand {
             Self::Events(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,
             // This command proxies raw bytes and runs without a client.
+            #[cfg(target_os = "linux")]
             Self::DialStdio(_) => Ok(()),
         }
     }

@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use swarm_client::dial::Endpoints;
 use swarm_client::endpoint::Endpoint;
+use swarm_platform::fs::check_private_location;
 use swarm_rpc::GetClusterRequest;
 use swarm_web_ui::{BusyFlag, Deployer, Server, ServerConfig, User};
 use tempfile::NamedTempFile;
@@ -117,9 +118,10 @@ fn user_name(endpoints: &Endpoints) -> String {
 fn open_browser(url: &str) -> io::Result<NamedTempFile> {
     let mut redirect =
         tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;
+    check_private_location(&std::env::temp_dir())?;
     write!(redirect, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={url}\">")?;
 
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(swarm_platform::process::OPEN_PROGRAM);
     command.arg(redirect.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn()?;
     tokio::spawn(async move { child.wait().await });

@@ -1,11 +1,11 @@
 //! Output files that appear only when they are complete.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use swarm_platform::fs::{create_private_file, sync_dir};
 
 /// Temporary file that is moved to its target when complete and deleted otherwise.
 pub struct PartialFile {
@@ -22,7 +22,7 @@ impl PartialFile {
         name.push(format!(".part-{}", std::process::id()));
         let path = target.with_file_name(name);
 
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        let file = create_private_file(&path);
         let file = file.with_context(|| format!("failed to write {}", path.display()))?;
         Ok(Self { file, path, target: target.to_owned() })
     }
@@ -51,7 +51,7 @@ impl PartialFile {
 
         // Make the new directory entry durable.
         let dir = self.target.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+        sync_dir(dir.unwrap_or(Path::new(".")))
     }
 }
 

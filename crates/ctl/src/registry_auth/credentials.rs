@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -14,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use swarm_api::RegistryAuth;
 use swarm_client::image::docker_config::{find_auth, is_key_for, server_key};
+use swarm_platform::fs::{check_private_location, owner_only_dir_builder};
+use swarm_platform::path::HOME_ENV;
 
 /// Username that credential helpers use to mark an identity token.
 const TOKEN_USER: &str = "<token>";
@@ -57,10 +58,10 @@ impl CredentialStore {
     pub fn open() -> Result<Self> {
         let dir = if let Some(dir) = std::env::var_os("DOCKER_CONFIG") {
             PathBuf::from(dir)
-        } else if let Some(home) = std::env::var_os("HOME") {
+        } else if let Some(home) = std::env::var_os(HOME_ENV) {
             Path::new(&home).join(".docker")
         } else {
-            bail!("failed to locate credentials: neither DOCKER_CONFIG nor HOME is set");
+            bail!("failed to locate credentials: neither DOCKER_CONFIG nor {HOME_ENV} is set");
         };
 
         Self::load(dir.join("config.json"))
@@ -156,7 +157,8 @@ impl CredentialStore {
 
 fn write_json(path: &Path, config: &Map<String, Value>) -> Result<()> {
     let dir = path.parent().context("path has no parent directory")?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    owner_only_dir_builder().recursive(true).create(dir)?;
+    check_private_location(dir)?;
 
     // The temporary file is created with owner-only permissions.
     let mut file = tempfile::NamedTempFile::new_in(dir)?;

@@ -30,8 +30,8 @@ use futures::future::{FutureExt, LocalBoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use swarm_client::cache::{Focus, FocusGuard, Selection, Subscription};
 use swarm_client::{CallError, Connection};
+use swarm_platform::signal::{SignalKind, signal};
 use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep_until;
 

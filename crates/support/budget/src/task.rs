@@ -11,7 +11,6 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
@@ -178,6 +177,16 @@ impl Drop for AccountGuard<'_> {
 /// Returns the CPU time of this thread that has not been charged to an account. Wall-clock time is
 /// not used, because it would charge callers for unrelated load on the machine.
 fn uncharged_cpu_time() -> Duration {
-    let total = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Into::into);
-    total.saturating_sub(CHARGED.get())
+    thread_cpu_time().saturating_sub(CHARGED.get())
+}
+
+#[cfg(target_os = "linux")]
+fn thread_cpu_time() -> Duration {
+    nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Into::into)
+}
+
+/// Only the daemon has budgets. `swarmctl` links this crate for the web UI, and charges nothing.
+#[cfg(not(target_os = "linux"))]
+fn thread_cpu_time() -> Duration {
+    Duration::ZERO
 }

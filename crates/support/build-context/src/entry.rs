@@ -1,16 +1,16 @@
 //! The description of one file, and the rules that decide whether its contents have changed.
 
-use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use swarm_platform::path::from_posix_bytes;
 
 /// Extended attribute for file capabilities, the only one that images preserve.
 pub const CAPABILITY_XATTR: &str = "security.capability";
 /// Maximum size of that attribute in bytes.
+#[cfg(target_os = "linux")]
 const MAX_CAPABILITIES_LEN: usize = 64;
 /// Size of the buffer for file contents in bytes.
 pub(crate) const CHUNK_SIZE: usize = 64 << 10;
@@ -71,10 +71,11 @@ pub struct Entry {
 impl Entry {
     /// Returns [`Entry::path`] for use with the filesystem.
     pub fn relative_path(&self) -> &Path {
-        as_path(&self.path)
+        from_posix_bytes(&self.path)
     }
 
     /// Returns whether the file that the node has as `stored` can be used for this entry.
+    #[cfg(target_os = "linux")]
     pub(crate) fn is_satisfied_by(&self, stored: &Self) -> bool {
         let has_same_contents = if self.digest.is_empty() {
             !self.version.is_empty() && self.version == stored.version && self.mtime == stored.mtime
@@ -88,10 +89,6 @@ impl Entry {
             && self.mode == stored.mode
             && self.capabilities == stored.capabilities
     }
-}
-
-pub(crate) fn as_path(bytes: &[u8]) -> &Path {
-    Path::new(OsStr::from_bytes(bytes))
 }
 
 /// Returns whether every write after `listed_at` gives a file another timestamp than `timestamp`,
@@ -124,9 +121,16 @@ pub fn file_digest(file: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Reads the value of [`Entry::capabilities`] without following a symlink.
+#[cfg(target_os = "linux")]
 pub fn read_capabilities(path: &Path) -> Vec<u8> {
     let mut value = [0; MAX_CAPABILITIES_LEN];
     // The call fails if the file has no such attribute, or the filesystem supports none.
     let length = rustix::fs::lgetxattr(path, CAPABILITY_XATTR, &mut value[..]).unwrap_or(0);
     value[..length].to_vec()
+}
+
+/// Returns no capabilities, which only Linux has.
+#[cfg(not(target_os = "linux"))]
+pub fn read_capabilities(_path: &Path) -> Vec<u8> {
+    Vec::new()
 }

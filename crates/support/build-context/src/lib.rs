@@ -12,23 +12,33 @@
 //! - `transfer`: receives the changed files; `update`: applies a listing to a directory.
 //! - `cache`: the stored contexts; `directory`: the files and the index of one of them.
 //!
-//! All functions perform blocking I/O.
+//! All functions perform blocking I/O. The node's side is compiled only for Linux.
 #![forbid(unsafe_code)]
 
+#[cfg(target_os = "linux")]
 mod cache;
+#[cfg(target_os = "linux")]
 mod directory;
 mod entry;
+#[cfg(target_os = "linux")]
 mod error;
+#[cfg(target_os = "linux")]
 mod listing;
 pub mod scan;
 #[cfg(test)]
 mod tests;
+#[cfg(target_os = "linux")]
 mod transfer;
+#[cfg(target_os = "linux")]
 mod update;
 pub mod wire;
 
+#[cfg(target_os = "linux")]
 pub use cache::{ContextCache, ContextKey, ContextRecord, Snapshot};
 pub use entry::{CAPABILITY_XATTR, Entry, Kind, file_digest, is_settled, read_capabilities};
+#[cfg(target_os = "linux")]
 pub use error::ContextError;
+#[cfg(target_os = "linux")]
 pub use listing::Entries;
+#[cfg(target_os = "linux")]
 pub use transfer::{IncomingFile, Transfer, TransferStats};

@@ -1,14 +1,16 @@
-//! Lists a directory on the client, without opening its files.
+//! Lists a directory on the client. Files are opened only on Windows, to compute their digests.
 
 use std::collections::HashMap;
-use std::fs::{self, DirEntry, Metadata};
+use std::fs::{self, DirEntry, File};
 use std::io;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::entry::{Entry, Kind, NANOS_PER_SEC, is_settled, read_capabilities};
+use swarm_platform::fs::{inode, mode, special_file};
+use swarm_platform::path::to_posix_bytes;
+use swarm_platform::{Inode, SpecialFile};
+
+use crate::entry::{Entry, Kind, file_digest, is_settled, read_capabilities};
 
 /// The decision of a filter about one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,40 +70,41 @@ impl Scanner {
     /// Describes a file. Returns `None` for sockets and devices, which are specific to this host.
     fn entry(&mut self, file: &DirEntry, path: &Path) -> io::Result<Option<Entry>> {
         let meta = file.metadata()?;
+        let inode = inode(&meta);
         let mut entry = Entry {
-            path: path.as_os_str().as_bytes().to_vec(),
-            mode: meta.mode() & 0o7777,
-            mtime: nanos(meta.mtime(), meta.mtime_nsec()),
+            path: to_posix_bytes(path),
+            mode: mode(&meta),
+            mtime: nanos(meta.modified()?),
             ..Entry::default()
         };
 
         if meta.is_dir() {
             entry.set_kind(Kind::Dir);
-        } else if meta.file_type().is_fifo() {
+        } else if special_file(&meta) == Some(SpecialFile::Pipe) {
             entry.set_kind(Kind::Fifo);
         } else if meta.is_symlink() {
             entry.set_kind(Kind::Symlink);
-            entry.target = fs::read_link(file.path())?.into_os_string().into_vec();
+            entry.target = to_posix_bytes(&fs::read_link(file.path())?);
         } else if !meta.is_file() {
             return Ok(None);
-        } else if let Some(first_name) = self.earlier_name(&meta, &entry.path) {
+        } else if let Some(first_name) = self.earlier_name(inode, &entry.path) {
             entry.set_kind(Kind::HardLink);
             entry.target = first_name;
         } else {
             entry.set_kind(Kind::File);
             entry.size = meta.len();
             entry.capabilities = read_capabilities(&file.path());
-            entry.version = version(&meta, self.now);
+            match inode {
+                Some(inode) => entry.version = version(inode, self.now),
+                None => entry.digest = file_digest(File::open(file.path())?)?,
+            }
         }
         Ok(Some(entry))
     }
 
-    fn earlier_name(&mut self, meta: &Metadata, path: &[u8]) -> Option<Vec<u8>> {
-        if meta.nlink() < 2 {
-            return None;
-        }
-
-        let first = self.first_names.entry((meta.dev(), meta.ino())).or_insert(path.to_vec());
+    fn earlier_name(&mut self, inode: Option<Inode>, path: &[u8]) -> Option<Vec<u8>> {
+        let inode = inode.filter(|inode| inode.links > 1)?;
+        let first = self.first_names.entry((inode.device, inode.number)).or_insert(path.to_vec());
         (first.as_slice() != path).then(|| first.clone())
     }
 }
@@ -109,14 +112,18 @@ impl Scanner {
 /// Returns the [`Entry::version`] of a file. Unlike the modification time, the change time cannot
 /// be set, so it also reveals a change by `cp -p`, `rsync -t` or `tar`. The inode number reveals
 /// the rename of a parent directory.
-fn version(meta: &Metadata, now: SystemTime) -> Vec<u8> {
-    let ctime = nanos(meta.ctime(), meta.ctime_nsec());
+fn version(inode: Inode, now: SystemTime) -> Vec<u8> {
+    let ctime = nanos(inode.changed_at);
     if !is_settled(ctime, now) {
         return Vec::new();
     }
-    [ctime.to_le_bytes(), meta.ino().to_le_bytes()].concat()
+    [ctime.to_le_bytes(), inode.number.to_le_bytes()].concat()
 }
 
-fn nanos(seconds: i64, fraction: i64) -> i64 {
-    seconds.saturating_mul(NANOS_PER_SEC).saturating_add(fraction)
+/// Converts a time to nanoseconds since the Unix epoch, saturating in both directions.
+fn nanos(time: SystemTime) -> i64 {
+    match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => after.as_nanos().try_into().unwrap_or(i64::MAX),
+        Err(before) => i64::try_from(before.duration().as_nanos()).map_or(i64::MIN, |nanos| -nanos),
+    }
 }

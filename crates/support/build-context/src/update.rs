@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 use swarm_disk::Level;
+use swarm_platform::path::from_posix_bytes;
 
 use crate::cache::Snapshot;
-use crate::entry::{Entry, Kind, NANOS_PER_SEC, as_path};
+use crate::entry::{Entry, Kind, NANOS_PER_SEC};
 use crate::error::{ContextError, Result};
 use crate::listing::{BLOCK_SIZE, Listing, parent};
 
@@ -104,9 +105,9 @@ impl Update<'_> {
                 }
                 fs::hard_link(source_root.join(entry.relative_path()), path)
             }
-            Kind::HardLink => fs::hard_link(self.root.join(as_path(&entry.target)), path),
+            Kind::HardLink => fs::hard_link(self.root.join(from_posix_bytes(&entry.target)), path),
             Kind::Symlink => {
-                symlink(as_path(&entry.target), &path)?;
+                symlink(from_posix_bytes(&entry.target), &path)?;
                 set_mtime(&path, entry.mtime)
             }
             Kind::Fifo => {

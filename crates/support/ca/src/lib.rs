@@ -38,7 +38,9 @@ pub use credentials::{Credentials, FallbackRegistration};
 pub use dial::{Attempt, Fallback, Transport};
 pub use digest::pem_digest;
 pub use error::CaError;
-pub use identity::{CertificateSubject, Identity, StoredIdentity, new_csr};
+#[cfg(target_os = "linux")]
+pub use identity::storage::{CertificateSubject, StoredIdentity};
+pub use identity::{Identity, new_csr};
 pub use join::{anonymous_channel, fetch_root};
 pub use lock::{ParseKeyError, RecoveryKey, UnlockKey, WrapKey, WrongKey};
 pub use recovery::{

@@ -17,6 +17,7 @@ const HTTP_2: &[u8] = b"h2";
 const HTTP_2_TRANSFER: &[u8] = b"swarm-transfer";
 
 /// Time without an acknowledgment after which the kernel closes a connection.
+#[cfg(target_os = "linux")]
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle time before the first TCP keepalive probe, and the interval between probes.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
@@ -84,5 +85,8 @@ pub fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     let probes =
         TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&probes)?;
-    socket.set_tcp_user_timeout(Some(TCP_TIMEOUT))
+    // Nodes run only on Linux.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(TCP_TIMEOUT))?;
+    Ok(())
 }

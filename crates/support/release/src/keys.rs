@@ -28,7 +28,12 @@ impl TrustedKeys {
     /// the binaries in `bin_dir`.
     pub fn for_installation(bin_dir: &Path) -> Result<Self, ReleaseError> {
         let prefix = bin_dir.parent().unwrap_or(bin_dir);
-        Self::read_first(&[Path::new(OPERATOR_KEYS_PATH), &prefix.join(INSTALLED_KEYS_PATH)])
+        let installed = prefix.join(INSTALLED_KEYS_PATH);
+        if cfg!(windows) {
+            // Every user can create `C:\etc`.
+            return Self::read_first(&[&installed]);
+        }
+        Self::read_first(&[Path::new(OPERATOR_KEYS_PATH), &installed])
     }
 
     /// Reads the first of the `paths` that exists. An invalid file is an error, because the next

@@ -63,6 +63,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-control",
     "swarm-ingress",
     "swarm-backup",
+    "swarm-platform",
     "swarm-trust",
     "swarm-registry",
     "swarm-notifications",

@@ -2,13 +2,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{FileAccess, directory_error, not_regular_error, read_limited};
+use swarm_platform::SpecialFile;
+use swarm_platform::fs::special_file;
 
-/// Device number of `/dev/null` (1:3), which is treated as an empty file.
-const NULL_DEVICE: u64 = 0x103;
+use super::{FileAccess, directory_error, not_regular_error, read_limited};
 
 /// Mount points of kernel pseudo-filesystems.
 const PSEUDO_FS_ROOTS: [&str; 2] = ["/proc", "/sys"];
@@ -21,11 +20,6 @@ impl FileAccess for HostFiles {
     /// Rejects other file types, because reading a pipe or device may never finish.
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
         let metadata = std::fs::metadata(path)?;
-        let kind = metadata.file_type();
-
-        if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {
-            return Ok(Vec::new());
-        }
 
         // Some kernel pseudo-files appear to be regular files but never reach EOF.
         let is_pseudo_file = std::fs::canonicalize(path)
@@ -35,16 +29,13 @@ impl FileAccess for HostFiles {
             return Err(not_regular_error("a kernel pseudo-file"));
         }
 
-        if kind.is_file() {
-            read_limited(File::open(path)?, max_bytes)
-        } else if kind.is_dir() {
-            Err(directory_error())
-        } else if kind.is_fifo() {
-            Err(not_regular_error("a pipe"))
-        } else if kind.is_socket() {
-            Err(not_regular_error("a socket"))
-        } else {
-            Err(not_regular_error("a device"))
+        match special_file(&metadata) {
+            None if metadata.is_dir() => Err(directory_error()),
+            None => read_limited(File::open(path)?, max_bytes),
+            Some(SpecialFile::Null) => Ok(Vec::new()),
+            Some(SpecialFile::Pipe) => Err(not_regular_error("a pipe")),
+            Some(SpecialFile::Socket) => Err(not_regular_error("a socket")),
+            Some(SpecialFile::Device) => Err(not_regular_error("a device")),
         }
     }
 

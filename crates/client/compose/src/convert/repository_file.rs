@@ -4,7 +4,6 @@
 //! cannot be a bind mount. A config puts the same data at the same path, on any node. A directory
 //! becomes one config for each file, in a tmpfs that hides the image's files as a bind mount would.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -202,7 +201,8 @@ impl<'a> Converter<'a> {
     ) -> io::Result<ConfigReference> {
         let data = self.context.read_bytes(path, limits::CONFIG_SIZE_LIMIT - 1)?;
         let metadata = self.context.access.host_path(path).and_then(fs::metadata);
-        let executable = metadata.map_or(0, |file| file.permissions().mode() & EXECUTABLE_BITS);
+        let executable =
+            metadata.map_or(0, |file| swarm_platform::fs::mode(&file) & EXECUTABLE_BITS);
 
         let key = config_key(path);
         let name = super::scoped_name(self.stack, &key, None);

@@ -2,11 +2,10 @@
 //! the daemon must be stopped during recovery.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Error, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use clap::Args;
 
 use crate::error::SilentExit;
@@ -96,15 +95,18 @@ fn push_option(args: &mut Vec<OsString>, flag: &str, value: Option<impl Into<OsS
 
 /// Replaces this process with `swarmd`. Returns only if `exec` fails.
 pub fn exec_daemon(arguments: &[OsString]) -> Error {
-    let binary = daemon_path();
-    let error = Command::new(&binary).args(arguments).exec();
+    let binary = match daemon_path() {
+        Ok(binary) => binary,
+        Err(error) => return error,
+    };
+    let error = swarm_platform::process::exec(Command::new(&binary).args(arguments));
     anyhow!("failed to run {}: {error}", binary.display())
 }
 
 /// Runs `swarmd` and returns its stdout. Stdin and stderr are inherited, so it can prompt for a key
 /// and report its own errors.
 pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
-    let binary = daemon_path();
+    let binary = daemon_path()?;
     let output = Command::new(&binary)
         .args(arguments)
         .stdin(Stdio::inherit())
@@ -121,12 +123,14 @@ pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
 
 /// Returns the path of the `swarmd` binary next to this executable, or only its name so that it is
 /// looked up in `PATH`.
-fn daemon_path() -> PathBuf {
+fn daemon_path() -> Result<PathBuf> {
+    ensure!(cfg!(target_os = "linux"), "this command requires swarmd: run it on a Linux host");
+
     if let Ok(exe) = std::env::current_exe() {
         let sibling = exe.with_file_name(DAEMON_BINARY);
         if sibling.exists() {
-            return sibling;
+            return Ok(sibling);
         }
     }
-    PathBuf::from(DAEMON_BINARY)
+    Ok(PathBuf::from(DAEMON_BINARY))
 }

@@ -19,6 +19,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode};
 use swarm_client::engine::{Body, stream_body};
 use swarm_docker_types::container::PathStat;
+use swarm_platform::path::to_posix;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -64,15 +65,15 @@ impl CpFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         match (Location::parse(&self.source), Location::parse(&self.dest)) {
             (Location::Local(source), Location::Container(name, dest)) => {
-                let source =
-                    if self.follow_link { resolve_symlink(source)? } else { source.into() };
+                let source = to_posix(Path::new(source));
+                let source = if self.follow_link { resolve_symlink(&source)? } else { source };
                 let container = self.open(client, name).await?;
                 container.copy_from_local(&source, base_name(&self.source), dest).await
             }
             (Location::Container(name, source_arg), Location::Local(dest)) => {
                 let container = self.open(client, name).await?;
                 let source = container.resolve_source(source_arg, self.follow_link).await?;
-                container.copy_to_local(&source, source_arg, dest).await
+                container.copy_to_local(&source, source_arg, &to_posix(Path::new(dest))).await
             }
             (Location::Container(from, source_arg), Location::Container(to, dest)) => {
                 let from = self.open(client, from).await?;
@@ -210,7 +211,7 @@ impl ContainerFs {
             }
 
             let dir = Path::new(&path).parent().unwrap_or(Path::new("/"));
-            path = dir.join(stat.link_target).to_string_lossy().into_owned();
+            path = to_posix(&dir.join(stat.link_target)).into_owned();
         }
         bail!("{}:{path}: too many levels of symbolic links", self.container.name())
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Error, Result, anyhow};
 use swarm_client::engine::Engine;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use swarm_platform::signal::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 

@@ -1,22 +1,20 @@
 //! Client side of attach and exec streams: forwards stdin to the container and prints its output.
 
-mod raw_mode;
-
 use std::io::IsTerminal;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use swarm_client::engine::Engine;
+use swarm_platform::signal::{SignalKind, signal};
+use swarm_platform::terminal::InputMode;
 use swarm_spec::detach_keys::DetachKeys;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf, split, stderr, stdin, stdout,
 };
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::raw_mode::RawMode;
 use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
@@ -65,7 +63,8 @@ impl StreamOptions {
         terminal: RemoteTty,
     ) -> Result<StreamEnd> {
         let is_raw = self.attach_stdin && self.tty;
-        let _raw_mode = if is_raw { Some(RawMode::enable()?) } else { None };
+        let _raw_mode =
+            is_raw.then(InputMode::raw).transpose().context("failed to set terminal attributes")?;
         let _resize_task =
             self.tty.then(|| AbortOnDropHandle::new(tokio::spawn(terminal.sync_size())));
 

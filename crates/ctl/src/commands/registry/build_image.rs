@@ -22,6 +22,12 @@ const SCRIPTS: [(&str, &str); 2] = [
 
 /// Builds the image and loads it on the connected node. Returns the image name.
 pub async fn build_image(client: &Client) -> Result<&'static str> {
+    if !cfg!(target_os = "linux") {
+        bail!(
+            "building the registry image requires Linux: use --image to specify one, e.g. registry:2"
+        );
+    }
+
     output::diagnostic("Building registry image from the Debian docker-registry package");
     let dir = tempfile::tempdir()?;
     let archive = dir.path().join("registry.tar");

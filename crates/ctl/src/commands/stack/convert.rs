@@ -2,16 +2,17 @@
 //! files in a subprocess.
 
 use anyhow::Result;
-use clap::Args;
-use swarm_stack_source::{Converter, convert};
+use swarm_stack_source::Converter;
 
-#[derive(Args, Debug)]
+#[cfg(target_os = "linux")]
+#[derive(clap::Args, Debug)]
 pub struct ConvertFlags {}
 
+#[cfg(target_os = "linux")]
 impl ConvertFlags {
     /// Serves one request of a [`Converter`]. Does not require a daemon.
     pub async fn run(self) -> Result<()> {
-        Ok(tokio::task::spawn_blocking(convert::serve).await??)
+        Ok(tokio::task::spawn_blocking(swarm_stack_source::convert::serve).await??)
     }
 }
 

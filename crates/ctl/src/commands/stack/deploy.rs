@@ -11,7 +11,6 @@ use swarm_client::deploy::{
 use swarm_client::stack::StackChange;
 use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
-use swarm_stack_source::convert::from_stack;
 
 use super::change::ChangeFlags;
 use super::project::ProjectFlags;
@@ -95,7 +94,8 @@ impl DeployFlags {
             self.project.load_options(self.stack.clone()).await?
         };
 
-        let ConvertedStack { spec, builds, warnings } = from_stack(&swarm_compose::load(&options)?);
+        let ConvertedStack { spec, builds, warnings } =
+            ConvertedStack::from(&swarm_compose::load(&options)?);
         report_warnings(&warnings, self.strict)?;
 
         let request =

@@ -1,7 +1,9 @@
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use super::storage::{NODE_FILE, StoredIdentity};
 use super::*;
-use crate::Root;
+use crate::{Root, WrapKey};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -1,12 +1,13 @@
 //! Creates tar archives from local files and safely extracts archives received from containers.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path};
 
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, Bytes};
+use swarm_platform::fs::owner_only_dir_builder;
+use swarm_platform::path::check_posix_path;
 use tar::{Archive, Builder, EntryType};
 use tokio::sync::mpsc;
 
@@ -94,6 +95,9 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
     let mut dirs = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry.context("failed to read archive entry")?;
+        check_posix_path(&entry.path_bytes())?;
+        check_posix_path(&entry.link_name_bytes().unwrap_or_default())?;
+
         let path = entry.path()?.into_owned();
         if !path.starts_with(&target.name) {
             bail!("unexpected archive entry {}", path.display());
@@ -159,8 +163,7 @@ fn create_dirs(root: &Path, path: &Path) -> Result<()> {
             Ok(metadata) if metadata.is_dir() => {}
             Ok(_) => bail!("cannot overwrite non-directory {} with a directory", current.display()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                DirBuilder::new()
-                    .mode(0o700)
+                owner_only_dir_builder()
                     .create(&current)
                     .with_context(|| format!("failed to create directory {}", current.display()))?;
             }

@@ -13,10 +13,11 @@ pub enum Location<'a> {
 
 impl<'a> Location<'a> {
     /// Parses `CONTAINER:PATH` or a local path. A local path that contains a colon must start with
-    /// `/` or `.`.
+    /// `/` or `.`, or be an absolute path of Windows.
     pub fn parse(argument: &'a str) -> Self {
+        let is_path = argument.starts_with(['/', '.']) || Path::new(argument).is_absolute();
         match argument.split_once(':') {
-            Some((name, path)) if !argument.starts_with(['/', '.']) => Self::Container(name, path),
+            Some((name, path)) if !is_path => Self::Container(name, path),
             _ => Self::Local(argument),
         }
     }

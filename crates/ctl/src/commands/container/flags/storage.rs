@@ -63,9 +63,13 @@ fn parse_mount(text: &str) -> Result<Mount, MountError> {
 /// absolute paths.
 fn absolute_source(source: &str) -> Result<String> {
     let (path, rest) = source.split_at(source.find(':').unwrap_or(source.len()));
-    if !matches!(path.split('/').next(), Some("." | "..")) {
+    if !matches!(path.split(std::path::is_separator).next(), Some("." | "..")) {
         return Ok(source.to_owned());
     }
+    anyhow::ensure!(
+        !cfg!(windows),
+        "invalid mount source {path}: expected an absolute path on the node"
+    );
 
     let dir = std::fs::canonicalize(path)
         .with_context(|| format!("failed to resolve mount source {path}"))?;
