@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  # This job runs the build scripts of all dependencies, so it has no access to the keys.
+  # The first two jobs run the build scripts of all dependencies, so they have no access to the keys.
   build:
     strategy:
       matrix:
@@ -31,8 +31,24 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
+  clients:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: cargo xtask release clients --output binaries
+      - uses: actions/upload-artifact@v7
+        with:
+          name: binaries-clients
+          path: binaries
+          if-no-files-found: error
+          retention-days: 7
+
   sign:
-    needs: build
+    needs: [build, clients]
     environment: release
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -57,7 +73,7 @@ jobs:
           SECURITY_CONTACT: ${{ vars.SECURITY_CONTACT }}
         run: >-
           cargo xtask release --tag "$GITHUB_REF_NAME" --bin-dir binaries/x86_64 --bin-dir binaries/aarch64
-          --site-url "$SITE_URL" --maintainer "$MAINTAINER" --security-contact "$SECURITY_CONTACT"
+          --client-dir binaries/clients --site-url "$SITE_URL" --maintainer "$MAINTAINER" --security-contact "$SECURITY_CONTACT"
           --output site --keys /dev/stdin <<< "$RELEASE_KEYS"
       # The repositories in this directory lack the earlier versions, so they are not uploaded.
       - uses: actions/upload-artifact@v7

@@ -127,4 +127,5 @@ mod versions;
 mod volume_plugins;
 mod volumes;
 mod vulnerabilities;
+mod windows;
 mod workflows;

@@ -15,7 +15,7 @@ use support::{
 use tempfile::TempDir;
 
 /// A running `swarmctl ui` process.
-struct WebUi {
+pub struct WebUi {
     process: Child,
     /// Login link printed by the process.
     login_link: String,
@@ -46,7 +46,7 @@ impl WebUi {
     }
 
     /// Starts the process and logs in.
-    fn spawn_and_login(command: &mut Command) -> Self {
+    pub fn spawn_and_login(command: &mut Command) -> Self {
         let mut ui = Self::spawn(command);
         let (head, body) =
             ui.request("GET", &ui.login_path(), &[], "").expect("login should succeed");
@@ -98,12 +98,12 @@ impl WebUi {
         if status == "200" { Ok((head.into(), body.into())) } else { Err(status.into()) }
     }
 
-    fn get(&self, path: &str) -> String {
+    pub fn get(&self, path: &str) -> String {
         self.request("GET", path, &[], "").expect("request should succeed").1
     }
 
     /// Posts an action with the page key, like the UI's JavaScript.
-    fn post_action(&self, path: &str, body: &str) -> Result<String, String> {
+    pub fn post_action(&self, path: &str, body: &str) -> Result<String, String> {
         self.post(path, &self.page_key, body)
     }
 

@@ -7,6 +7,7 @@ mod baseline;
 mod bench;
 mod book;
 mod chaos;
+mod client_platform;
 mod compiler;
 mod conformance;
 mod crash;
@@ -58,11 +59,14 @@ usage: cargo xtask COMMAND
                      site in target/dist; takes the flags of package, and [--arch ARCH]
                      [--profile release|dev] [--site-url URL] [--security-contact URI];
                      --bin-dir, once for each architecture, takes the output of release build,
+                     --client-dir that of release clients,
                      and --tag TAG fails unless TAG names the version in Cargo.toml
   release keys DIR   Generate the signing keys
   release build      Only compile, in target/release-binaries; requires no keys
                      [--arch ARCH] [--profile release|dev] [--output DIR];
                      --bin-dir DIR takes existing binaries for this machine instead
+  release clients    Only compile swarmctl for macOS and Windows, in target/release-binaries
+                     [--profile release|dev] [--output DIR]
   release index --keys FILE
                      Only regenerate the apt and dnf repositories of a site
                      [--output DIR] [--site-url URL] [--security-contact URI]

@@ -10,7 +10,7 @@
 //! - [`keys`]: the publisher's signing keys.
 //! - [`manifest`]: the signed list of files, and the script that verifies and installs a package.
 
-mod archive;
+pub mod archive;
 mod debian;
 pub mod dependencies;
 pub mod glibc;
@@ -19,7 +19,7 @@ pub mod manifest;
 pub mod manual;
 pub mod options;
 mod rpm;
-mod tree;
+pub mod tree;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

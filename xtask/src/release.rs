@@ -6,9 +6,11 @@
 //! `release --bin-dir` reads.
 //!
 //! - [`toolchain`]: installs the cross-compilers and runs the builds.
+//! - [`clients`]: `swarmctl` for macOS and Windows.
 //! - [`sbom`]: the software bill of materials.
 //! - [`site`]: the apt and dnf repositories.
 
+pub mod clients;
 mod sbom;
 mod site;
 mod toolchain;
@@ -57,10 +59,14 @@ impl BuildFlags {
         self.architectures.is_empty() && self.profile.is_none()
     }
 
+    fn profile(&self) -> Profile {
+        self.profile.unwrap_or(Profile::Release)
+    }
+
     /// Compiles each selected architecture into a subdirectory of `output`, and returns those.
     fn compile(&self, output: &Path) -> Result<Vec<PathBuf>> {
         setup::run(setup::Purpose::Build)?;
-        let profile = self.profile.unwrap_or(Profile::Release);
+        let profile = self.profile();
         let host_swarmctl = toolchain::build_static_swarmctl(Architecture::host()?, profile)?;
 
         let mut dirs = Vec::new();
@@ -79,6 +85,7 @@ pub fn run(args: &[String]) -> Result<()> {
         [step, dir] if step == "keys" => keys::generate(Path::new(dir)),
         [step, ..] if step == "keys" => bail!("release keys requires one directory"),
         [step, flags @ ..] if step == "build" => run_build(flags),
+        [step, flags @ ..] if step == "clients" => run_clients(flags),
         [step, flags @ ..] if step == "index" => run_index(flags),
         flags => run_release(flags),
     }
@@ -124,6 +131,21 @@ fn run_build(args: &[String]) -> Result<()> {
     Ok(())
 }
 
+fn run_clients(args: &[String]) -> Result<()> {
+    let mut profile = Profile::Release;
+    let mut output = default_binaries_dir()?;
+    for_each_flag(args, &["--output", "--profile"], |flag, value| {
+        match flag {
+            "--output" => output = value.into(),
+            _ => profile = value.parse()?,
+        }
+        Ok(())
+    })?;
+
+    println!("{}", clients::compile(profile, &output)?.display());
+    Ok(())
+}
+
 fn run_index(args: &[String]) -> Result<()> {
     let mut settings = Settings::default();
     let mut keys = None;
@@ -145,12 +167,25 @@ fn run_release(args: &[String]) -> Result<()> {
     let mut build = BuildFlags::default();
     let mut settings = Settings::default();
     let mut bin_dirs = Vec::new();
-    let flags = ["--arch", "--bin-dir", "--profile", "--security-contact", "--site-url", "--tag"];
+    let mut client_dir = None;
+    let flags = [
+        "--arch",
+        "--bin-dir",
+        "--client-dir",
+        "--profile",
+        "--security-contact",
+        "--site-url",
+        "--tag",
+    ];
     let mut options = Options::parse(args, &flags, |flag, value| match flag {
         "--arch" | "--profile" => build.set(flag, value),
         "--tag" => check_tag(value),
         "--bin-dir" => {
             bin_dirs.push(PathBuf::from(value));
+            Ok(())
+        }
+        "--client-dir" => {
+            client_dir = Some(PathBuf::from(value));
             Ok(())
         }
         _ => settings.set(flag, value),
@@ -176,17 +211,22 @@ fn run_release(args: &[String]) -> Result<()> {
             options.version == env!("CARGO_PKG_VERSION"),
             "--version does not change the version in the binaries: set it in Cargo.toml"
         );
-        bin_dirs = build.compile(&default_binaries_dir()?)?;
+        let output = default_binaries_dir()?;
+        bin_dirs = build.compile(&output)?;
+        if client_dir.is_none() && build.architectures.is_empty() {
+            client_dir = Some(clients::compile(build.profile(), &output)?);
+        }
     } else {
         ensure!(build.is_empty(), CONFLICTING_FLAGS);
     }
 
     // The release appears in the site only when it is complete.
     let scratch = site.join(".partial");
-    let assembled = assemble(&bin_dirs, &scratch, &options).and_then(|dir| {
-        fs::create_dir_all(site.join(RELEASES_DIR))?;
-        Ok(fs::rename(dir, &destination)?)
-    });
+    let assembled =
+        assemble(&bin_dirs, client_dir.as_deref(), &scratch, &options).and_then(|dir| {
+            fs::create_dir_all(site.join(RELEASES_DIR))?;
+            Ok(fs::rename(dir, &destination)?)
+        });
     let _ = fs::remove_dir_all(&scratch);
     assembled?;
     println!("release: wrote {}", destination.display());
@@ -203,7 +243,12 @@ fn check_tag(tag: &str) -> Result<()> {
 }
 
 /// Builds the signed release from existing binaries below `scratch`, and returns its directory.
-fn assemble(bin_dirs: &[PathBuf], scratch: &Path, options: &Options) -> Result<PathBuf> {
+fn assemble(
+    bin_dirs: &[PathBuf],
+    client_dir: Option<&Path>,
+    scratch: &Path,
+    options: &Options,
+) -> Result<PathBuf> {
     let [output, lock] = ["release", "lock"].map(|name| scratch.join(name));
     workspace::create_empty_dir(&output)?;
     workspace::create_empty_dir(&lock)?;
@@ -214,6 +259,13 @@ fn assemble(bin_dirs: &[PathBuf], scratch: &Path, options: &Options) -> Result<P
     let path = output.join(NOTICES_FILE);
     fs::write(&path, dependencies::notices(&components)?)?;
     artifacts.push(Artifact { path, architecture: None, format: "licenses" });
+
+    match client_dir {
+        Some(dir) => {
+            artifacts.extend(clients::package(dir, &scratch.join("clients"), &output, options)?)
+        }
+        None => println!("release: no --client-dir; skipping the clients for macOS and Windows"),
+    }
 
     let path = output.join(format!("sbom-{}.cdx.json", options.version));
     sbom::write(&components, &options.version, &lock, &path)?;

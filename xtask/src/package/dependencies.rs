@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 use crate::architecture::Architecture;
+use crate::client_platform::ClientPlatform;
 use crate::process;
 use crate::workspace::{self, cargo};
 
@@ -71,7 +73,7 @@ struct Package {
     manifest_path: PathBuf,
 }
 
-/// Returns the components of the binaries of all architectures.
+/// Returns the components of the binaries of all platforms.
 pub fn list() -> Result<Vec<Component>> {
     let mut components = list_crates()?;
 
@@ -167,8 +169,7 @@ impl Component {
 
 /// Returns the crates that the binaries link, without those that only run during a build or test.
 fn list_crates() -> Result<Vec<Component>> {
-    let mut tree = cargo();
-    tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    let mut tree = cargo_tree();
     tree.args(workspace::metadata()?.product_flags());
     let mut metadata = cargo();
     metadata.args(["metadata", "--locked", "--format-version=1", workspace::RELEASE_FEATURES]);
@@ -177,8 +178,15 @@ fn list_crates() -> Result<Vec<Component>> {
         metadata.arg(format!("--filter-platform={architecture}-unknown-linux-gnu"));
     }
 
+    let mut client_tree = cargo_tree();
+    client_tree.arg("--package=swarm-ctl");
+    for platform in ClientPlatform::ALL {
+        client_tree.arg(format!("--target={}", platform.target()));
+        metadata.arg(format!("--filter-platform={}", platform.target()));
+    }
+
     // Each line starts with `NAME vVERSION`.
-    let tree = process::capture(&mut tree)?;
+    let tree = [process::capture(&mut tree)?, process::capture(&mut client_tree)?].join("\n");
     let mut linked = BTreeSet::new();
     for line in tree.lines() {
         if let Some((name, rest)) = line.split_once(" v") {
@@ -205,6 +213,12 @@ fn list_crates() -> Result<Vec<Component>> {
         });
     }
     Ok(components)
+}
+
+fn cargo_tree() -> Command {
+    let mut tree = cargo();
+    tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    tree
 }
 
 /// Adds the notices below `dir` to `files`. In a directory such as `LICENSES`, every file is one.

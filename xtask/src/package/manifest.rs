@@ -22,7 +22,7 @@ pub const SCRIPT_FILE: &str = "install.sh";
 #[derive(Debug)]
 pub struct Artifact {
     pub path: PathBuf,
-    /// `None` if the file is for all architectures.
+    /// `None` if the file is for all architectures, or not for Linux.
     pub architecture: Option<Architecture>,
     /// The value in the manifest. Nodes install only `deb`, `rpm` and `tar`.
     pub format: &'static str,

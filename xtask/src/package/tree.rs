@@ -25,7 +25,7 @@ const FIREWALL_FILES: [(&str, &str); 2] = [
 /// Path of the ufw application profile, relative to the root directory.
 pub const UFW_PROFILE_PATH: &str = "etc/ufw/applications.d/swarmd";
 /// The keys with which a node verifies later releases. `crates/support/release` reads this path.
-const RELEASE_KEYS_PATH: &str = "share/swarm/release-keys.pem";
+pub const RELEASE_KEYS_PATH: &str = "share/swarm/release-keys.pem";
 /// Directory of the systemd units, relative to the prefix.
 const UNIT_DIR: &str = "lib/systemd/system";
 /// Script that installs the tree. The script itself is not installed.

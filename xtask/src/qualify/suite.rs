@@ -7,8 +7,10 @@ use std::process::Command;
 
 use anyhow::{Result, anyhow};
 
+use crate::client_platform::ClientPlatform;
 use crate::compiler::Compiler;
 use crate::libtest::TestBinary;
+use crate::release::{Profile, clients};
 use crate::vm::hosts::e2e;
 use crate::{
     bench, chaos, crash, docker_py, fuzz, package, process, setup, sim, soak, vm, workspace,
@@ -39,6 +41,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
     Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
     Suite { name: "repositories", uses_seed: false, run: run_repositories },
+    Suite { name: "clients", uses_seed: false, run: run_clients },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -139,6 +142,17 @@ fn run_repositories(release: &Release, _: u64) -> Result<()> {
     let mut command = test_command(release, "package::repositories::", &tools)?;
     // The test builds a release, but the package under test does not contain xtask.
     process::run(command.env("SWARM_XTASK", std::env::current_exe()?))
+}
+
+/// Nothing can run the client for macOS, so the suite only checks that it links.
+fn run_clients(release: &Release, _: u64) -> Result<()> {
+    let output = workspace::metadata()?.target_dir.join("qualify");
+    let dir = clients::compile(Profile::Release, &output)?;
+    let windows = ClientPlatform::Windows;
+
+    let mut command = test_command(release, "windows::", &["ps", "ssh", "sshd", "sudo", "wine"])?;
+    command.env("SWARM_WINDOWS_CLIENT", dir.join(windows.name()).join(windows.binary_name()));
+    process::run(&mut command)
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

@@ -1,4 +1,4 @@
-//! Builds for other architectures and C libraries. Missing tools are installed first.
+//! Builds for other architectures, C libraries and operating systems. Missing tools are installed first.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,13 +7,14 @@ use std::str::FromStr;
 use anyhow::{Error, Result, bail};
 
 use crate::architecture::Architecture;
+use crate::client_platform::ClientPlatform;
 use crate::setup::foreign::ForeignPackages;
 use crate::setup::{python, rust_std};
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
-/// Zig provides musl and a C compiler for it on every architecture. `cargo-zigbuild` makes Cargo
-/// use them.
+/// Zig provides a C compiler, musl for every architecture, and the interface of the C library of
+/// macOS. `cargo-zigbuild` makes Cargo use them.
 const ZIG_PACKAGES: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 
 /// A Cargo profile.
@@ -74,15 +75,39 @@ pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<Pa
 /// modules of the machine on which it runs, and those work only with the same glibc version.
 pub fn build_static_swarmctl(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let target = format!("{architecture}-unknown-linux-musl");
-    let mut command = cargo_build("zigbuild", profile);
-    command.args(["--package", "swarm-ctl", "--bin", "swarmctl"]);
+    Ok(build_swarmctl(zigbuild(profile)?, &target, profile)?.join("swarmctl"))
+}
 
+/// Builds `swarmctl` for another operating system and returns its path.
+pub fn build_client(platform: ClientPlatform, profile: Profile) -> Result<PathBuf> {
+    let mut command = match platform {
+        ClientPlatform::MacOs => zigbuild(profile)?,
+        ClientPlatform::Windows => {
+            install_mingw()?;
+            cargo_build("build", profile)
+        }
+    };
+
+    // No archive has the debug symbols of these clients.
+    command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    Ok(build_swarmctl(command, platform.target(), profile)?.join(platform.binary_name()))
+}
+
+/// Runs a build command for only `swarmctl`, and returns the directory of the binary.
+fn build_swarmctl(mut command: Command, target: &str, profile: Profile) -> Result<PathBuf> {
+    command.args(["--package", "swarm-ctl", "--bin", "swarmctl"]);
+    rust_std::select_target(&mut command, target)?;
+    process::run(&mut command)?;
+    profile.bin_dir(Some(target))
+}
+
+fn zigbuild(profile: Profile) -> Result<Command> {
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let dirs = [install_zig()?].into_iter().chain(std::env::split_paths(&inherited));
+
+    let mut command = cargo_build("zigbuild", profile);
     command.env("PATH", std::env::join_paths(dirs)?);
-    rust_std::select_target(&mut command, &target)?;
-    process::run(&mut command)?;
-    Ok(profile.bin_dir(Some(&target))?.join("swarmctl"))
+    Ok(command)
 }
 
 fn cargo_build(subcommand: &str, profile: Profile) -> Command {
@@ -109,6 +134,14 @@ fn install_gcc(architecture: Architecture) -> Result<String> {
         setup::install(&[&compiler, &format!("libc6-dev-{}-cross", architecture.debian_name())])?;
     }
     Ok(gcc)
+}
+
+/// Installs the cross-compiler for Windows, and the assembler that AWS-LC needs for it.
+fn install_mingw() -> Result<()> {
+    if process::is_installed("x86_64-w64-mingw32-gcc") && process::is_installed("nasm") {
+        return Ok(());
+    }
+    setup::install(&["gcc-mingw-w64-x86-64-win32", "nasm"])
 }
 
 /// Downloads libseccomp and returns its library directory.

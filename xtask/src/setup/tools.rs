@@ -22,8 +22,9 @@ use crate::workspace;
 
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
-/// test, three tools serve the package repositories, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 9] = [
+/// test, three tools serve the package repositories, Wine needs a cross-compiled client, and the
+/// others serve comparisons.
+pub const QUALIFICATION_ONLY: [&str; 10] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
@@ -33,6 +34,7 @@ pub const QUALIFICATION_ONLY: [&str; 9] = [
     "keepalived",
     "proxy-peers",
     "rsync",
+    "wine",
 ];
 
 const TOOLS: &[Tool] = &[
@@ -161,7 +163,27 @@ const TOOLS: &[Tool] = &[
     ),
     files("traefik", &[Conda(&["traefik=3.7.1=0"])], &[("bin/traefik", "traefik")]),
     files("weed", &[Conda(&["seaweedfs=4.18=0"])], &[("bin/weed", "weed")]),
+    // The Wine of Debian 12 lacks `bcryptprimitives.dll`, which Rust's standard library imports.
+    tree("wine", &[Debian("trixie", WINE_PACKAGES), Script { path: "run", text: WINE_WRAPPER }]),
 ];
+
+/// Wine, and the libraries that its console programs need.
+const WINE_PACKAGES: &[&str] = &["wine64", "libwine", "libc6", "libunwind8", "libz-mingw-w64"];
+
+/// Runs a program of Wine as root. Wine starts its other programs at fixed paths and needs a newer C
+/// library, so its tree covers `/usr` in a mount namespace. Wine loads zlib only with the signature
+/// that the package's installation script would add.
+const WINE_WRAPPER: &str = r#"#!/bin/sh -e
+tree=${0%/*}
+zlib=$tree/usr/lib/x86_64-linux-gnu/wine/x86_64-windows/zlib1.dll
+if [ ! -e "$zlib" ]; then
+    cp "$tree/usr/x86_64-w64-mingw32/lib/zlib1.dll" "$zlib.$$"
+    printf 'Wine builtin DLL\0' | dd of="$zlib.$$" bs=1 seek=64 conv=notrunc status=none
+    mv "$zlib.$$" "$zlib"
+fi
+exec unshare --mount sh -c \
+    'mount -t overlay wine -o "lowerdir=$0/usr:/usr" /usr && exec /usr/lib/wine/"$@"' "$tree" "$@"
+"#;
 
 /// Adds the version that conda-forge leaves out of its buildx. Compose rejects a buildx that
 /// reports a version before 0.17.

@@ -144,6 +144,8 @@ mod tests {
             "volumes::standby::qualification::databases_fail_over_on_xfs",
             "volumes::standby::qualification::pass_sends_only_changes_on_ext4",
             "volumes::standby::qualification::pass_sends_only_changes_on_xfs",
+            "windows::client_adds_a_node_over_ssh",
+            "windows::client_manages_a_cluster",
         ];
         assert_eq!(selection.deferred, expected);
     }
