@@ -19,6 +19,7 @@ Formats (default: deb or rpm if the host has their package manager, otherwise ta
   deb, rpm   Install the package and start the daemon
   tar        Install the archive under PREFIX (default: /usr/local)
   client     Install only the static swarmctl under PREFIX
+  image      Load the container image into Docker, which does not require root
 
 For tar and client, DESTDIR sets an alternate root directory.
 USAGE
@@ -105,7 +106,8 @@ select_pattern() {
         rpm) pattern="swarmd-$version\\.$architecture\\.rpm" ;;
         tar) pattern="swarm-$version-$architecture\\.tar\\.gz" ;;
         client) pattern="swarmctl-$version-$architecture" ;;
-        *) fail "unknown format $format: expected deb, rpm, tar or client" ;;
+        image) pattern="swarmd-image-$version-$architecture\\.tar\\.gz" ;;
+        *) fail "unknown format $format: expected deb, rpm, tar, client or image" ;;
     esac
 }
 
@@ -118,6 +120,11 @@ check_host() {
             manager=rpm
             [ "$format" = rpm ] || manager=apt-get
             has $manager || fail "$manager is not installed: use --format tar"
+            ;;
+        image)
+            [ -z "${PREFIX:-}${DESTDIR:-}" ] || fail "PREFIX and DESTDIR require --format tar or client"
+            has docker || fail "docker is not installed"
+            return 0
             ;;
     esac
     [ -n "${PREFIX:-}${DESTDIR:-}" ] || [ "$(id -u)" = 0 ] || fail "installation requires root: use sudo"
@@ -225,6 +232,10 @@ install_client() {
         echo "$release_keys" >"${directory%/bin}/share/swarm/release-keys.pem"
     fi
     echo "installed $directory/swarmctl"
+}
+
+install_image() {
+    docker load --input "$file"
 }
 
 main() {

@@ -51,7 +51,7 @@ usage: cargo xtask COMMAND
   tidy               Check only the repository rules
   book               Build the documentation in target/book, and check its links
   package            Build deb, rpm and tar packages for this machine in target/package
-                     [--bin-dir DIR] [--format deb|rpm|tar] [--compression 0-9]
+                     [--bin-dir DIR] [--format deb|rpm|tar|image] [--compression 0-9]
                      [--output DIR] [--version VERSION] [--maintainer 'NAME <EMAIL>']
                      [--keys FILE [--oldest-compatible VERSION]]
   release --keys FILE

@@ -3,7 +3,7 @@
 //!
 //! - [`options`]: the flags of both commands.
 //! - [`tree`]: the installation tree shared by all formats.
-//! - [`debian`], [`rpm`] and [`archive`]: the formats.
+//! - [`debian`], [`rpm`], [`archive`] and [`image`]: the formats.
 //! - [`glibc`]: the glibc version that the binaries require.
 //! - [`dependencies`]: the third-party software in the binaries, and its licenses.
 //! - [`manual`]: the man pages and shell completions.
@@ -14,6 +14,7 @@ pub mod archive;
 mod debian;
 pub mod dependencies;
 pub mod glibc;
+mod image;
 pub mod keys;
 pub mod manifest;
 pub mod manual;
@@ -131,15 +132,18 @@ fn build_in(
                 add("tar", archive::build(&tree.root, output, options)?);
                 add("debug-symbols", archive::build(&tree.symbols, output, options)?);
             }
+            Format::Image => add("image", image::build(&tree, output, options)?),
         }
     }
     Ok(artifacts)
 }
 
-/// Returns the formats whose tool is installed.
+/// Returns the formats for hosts whose tool is installed. The image is left out, because it needs
+/// downloads.
 fn available_formats() -> Vec<Format> {
+    let formats = Format::ALL.into_iter().filter(|format| *format != Format::Image);
     let (available, skipped): (Vec<Format>, Vec<Format>) =
-        Format::ALL.into_iter().partition(|format| process::is_installed(format.tool()));
+        formats.partition(|format| process::is_installed(format.tool()));
     for format in skipped {
         println!("{} is not installed; skipping its package format", format.tool());
     }

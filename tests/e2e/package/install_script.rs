@@ -76,7 +76,7 @@ pub fn rejects_invalid_releases(staging: &TempDir) {
         ("missing", "missing is not a directory"),
         ("ftp://localhost", "unsupported URL"),
         ("--format client", "has no client file"),
-        ("--format zip", "expected deb, rpm, tar or client"),
+        ("--format zip", "expected deb, rpm, tar, client or image"),
         ("--format rpm", "require --format tar or client"),
     ] {
         let script = format!("DESTDIR=$PWD/rejected out/install.sh {args}");

@@ -26,10 +26,12 @@ pub enum Format {
     Deb,
     Rpm,
     Tar,
+    /// The container image.
+    Image,
 }
 
 impl Format {
-    pub const ALL: [Self; 3] = [Self::Deb, Self::Rpm, Self::Tar];
+    pub const ALL: [Self; 4] = [Self::Deb, Self::Rpm, Self::Tar, Self::Image];
 
     /// Returns the program that builds this format.
     pub fn tool(self) -> &'static str {
@@ -37,6 +39,7 @@ impl Format {
             Self::Deb => "dpkg-deb",
             Self::Rpm => "rpmbuild",
             Self::Tar => "tar",
+            Self::Image => "apt-get",
         }
     }
 
@@ -46,6 +49,7 @@ impl Format {
             Self::Deb => "dpkg",
             Self::Rpm => "rpm",
             Self::Tar => "tar",
+            Self::Image => "apt",
         }
     }
 
@@ -54,7 +58,8 @@ impl Format {
             "deb" => Ok(Self::Deb),
             "rpm" => Ok(Self::Rpm),
             "tar" => Ok(Self::Tar),
-            _ => bail!("unknown format {name:?}: expected deb, rpm or tar"),
+            "image" => Ok(Self::Image),
+            _ => bail!("unknown format {name:?}: expected deb, rpm, tar or image"),
         }
     }
 }
@@ -268,7 +273,7 @@ mod tests {
             ("--version v1", "invalid version"),
             ("--version 1/2", "invalid version"),
             ("--compression 10", "from 0 to 9"),
-            ("--format zip", "expected deb, rpm or tar"),
+            ("--format zip", "expected deb, rpm, tar or image"),
             ("--maintainer me", "expected NAME <EMAIL>"),
             ("--oldest-compatible 1.0.0", "requires --keys"),
             ("--fast", "got --fast"),

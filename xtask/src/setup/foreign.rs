@@ -1,4 +1,4 @@
-//! Debian packages of another architecture. They are extracted instead of installed, and their
+//! Debian packages of any architecture. They are extracted instead of installed, and their
 //! lists are kept in the target directory, so the configuration of dpkg and apt does not change.
 
 use std::fs;
@@ -48,6 +48,18 @@ impl ForeignPackages {
         process::capture(download.arg("download").args(packages).current_dir(&partial))?;
         apt::extract(&partial)?;
         fs::rename(&partial, dir).with_context(|| format!("failed to create {}", dir.display()))
+    }
+
+    /// Downloads packages and all packages that they depend on into the existing directory `dir`.
+    pub fn download_with_dependencies(&self, packages: &[&str], dir: &Path) -> Result<()> {
+        let mut resolve = self.command("apt-get");
+        resolve.args(["install", "--simulate", "--no-install-recommends"]).args(packages);
+        let plan = process::capture(&mut resolve)?;
+
+        // The line of a package is `Inst NAME (VERSION …)`.
+        let names = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+        let mut download = self.command("apt-get");
+        process::capture(download.arg("download").args(names).current_dir(dir)).map(drop)
     }
 
     fn command(&self, program: &str) -> Command {
