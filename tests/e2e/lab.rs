@@ -47,6 +47,8 @@ fn up_creates_cluster_and_down_cleans_up() {
         "a worker should not be able to list tasks"
     );
     assert_eq!(cluster.running_tasks("m3", "s").len(), 4);
+    let log = std::fs::read_to_string(cluster.lab().log_path("w1").unwrap()).unwrap();
+    assert!(cluster.lab_command("logs", &["w1"]).ok().starts_with(log.lines().next().unwrap()));
     let root = cluster.state_dir("m1").ancestors().nth(3).expect("root").display().to_string();
     assert!(lab_artifacts(&root).contains("swarmd"));
     cluster.lab_command("down", &[]).ok();

@@ -37,6 +37,7 @@ mod docker_clients;
 mod docker_compat;
 mod docker_compose;
 mod docker_images;
+mod docker_lab;
 mod docker_responses;
 mod docker_socket;
 mod docker_swarm;

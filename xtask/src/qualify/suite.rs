@@ -42,6 +42,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
     Suite { name: "repositories", uses_seed: false, run: run_repositories },
     Suite { name: "clients", uses_seed: false, run: run_clients },
+    Suite { name: "docker-lab", uses_seed: false, run: run_docker_lab },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -153,6 +154,13 @@ fn run_clients(release: &Release, _: u64) -> Result<()> {
     let mut command = test_command(release, "windows::", &["ps", "ssh", "sshd", "sudo", "wine"])?;
     command.env("SWARM_WINDOWS_CLIENT", dir.join(windows.name()).join(windows.binary_name()));
     process::run(&mut command)
+}
+
+fn run_docker_lab(release: &Release, _: u64) -> Result<()> {
+    let mut command =
+        test_command(release, "docker_lab::", &["docker", "docker-engine", "iptables"])?;
+    // The test builds the image.
+    process::run(command.env("SWARM_XTASK", std::env::current_exe()?))
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

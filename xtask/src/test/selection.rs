@@ -131,6 +131,7 @@ mod tests {
             "differential::pulls_survive_the_registry_faults_that_docker_survives",
             "differential::routes_forward_what_nginx_or_traefik_forwards",
             "differential::services_that_docker_rejects_are_rejected",
+            "docker_lab::user_without_root_runs_a_cluster_in_docker",
             "package::repositories::package_managers_install_only_signed_releases",
             "upgrade::qualification::failed_checks_change_nothing",
             "upgrade::qualification::node_that_crashes_or_has_no_traffic_reinstalls_the_old_version",

@@ -264,7 +264,7 @@ fn exit_error(layout: &Layout, host: &str) -> LabError {
     let lines: Vec<_> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
 
-    LabError::DaemonExited { host: host.to_owned(), log, tail }
+    LabError::DaemonExited { host: host.to_owned(), log: log.display().to_string(), tail }
 }
 
 fn open_log(path: &Path) -> Result<File, LabError> {

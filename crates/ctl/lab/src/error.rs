@@ -18,8 +18,29 @@ pub enum LabError {
     #[error("failed to read lab record in {}: {reason}", path.display())]
     Record { path: PathBuf, reason: String },
     /// Creating namespaces and links requires root.
-    #[error("labs require root privileges to create namespaces, links and mounts")]
+    #[error(
+        "labs require root privileges to create namespaces, links and mounts: run as root, or \
+         create a lab with --driver docker"
+    )]
     NotRoot,
+    /// The user has no directory for the records of Docker labs.
+    #[error("failed to find the home directory: set HOME or XDG_STATE_HOME")]
+    NoHome,
+    /// The `docker` CLI is not installed.
+    #[error("command \"docker\" not found: install Docker Engine or Docker Desktop")]
+    DockerMissing,
+    /// The Docker engine does not respond, with the message of the CLI.
+    #[error("failed to connect to Docker: start it, and check that you may use it ({0})")]
+    DockerUnreachable(String),
+    /// Docker does not have the daemon's image.
+    #[error(
+        "image {image} is not available: load a release's swarmd-image archive with 'docker load \
+         --input FILE', or specify --image ({message})"
+    )]
+    ImageUnavailable { image: String, message: String },
+    /// A new lab could be neither created nor removed.
+    #[error("{error}; the lab was not removed: {cleanup}")]
+    NotRemoved { error: Box<Self>, cleanup: Box<Self> },
     /// A required system command is not installed.
     #[error("command {executable:?} not found: install the {package} package")]
     MissingTool { executable: String, package: &'static str },
@@ -30,8 +51,8 @@ pub enum LabError {
     #[error("failed to {action}: {source}")]
     System { action: String, source: std::io::Error },
     /// `swarmd` exited unexpectedly.
-    #[error("swarmd on host {host} is not running; last lines of {}:\n{tail}", log.display())]
-    DaemonExited { host: String, log: PathBuf, tail: String },
+    #[error("swarmd on host {host} is not running; last lines of {log}:\n{tail}")]
+    DaemonExited { host: String, log: String, tail: String },
     /// An operation timed out.
     #[error("{description} within {seconds} s")]
     Timeout { description: String, seconds: u64 },
@@ -41,6 +62,14 @@ pub enum LabError {
 }
 
 impl LabError {
+    /// Adds the result of removing what the failed operation had created.
+    pub(crate) fn with_cleanup(self, cleanup: Result<(), Self>) -> Self {
+        match cleanup {
+            Ok(()) => self,
+            Err(cleanup) => Self::NotRemoved { error: Box::new(self), cleanup: Box::new(cleanup) },
+        }
+    }
+
     /// Returns a `map_err` adapter that produces `failed to <action>: <source>`.
     pub(crate) fn system<E: Into<std::io::Error>>(
         action: impl Into<String>,

@@ -22,32 +22,9 @@ use crate::network;
 use crate::progress::{ProgressCallback, ProgressEvent};
 use crate::record::{HostRecord, LabRecord};
 use crate::removal;
+use crate::status::{HostState, HostStatus};
 use crate::subnet;
 use crate::tool::spawn_error;
-
-/// State of a host's daemon.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HostState {
-    /// The daemon is running with the given PID.
-    Running(i32),
-    /// The host is up, but the daemon is not running.
-    Stopped,
-    /// The host's namespaces do not exist, for example after a reboot.
-    Down,
-}
-
-/// Current status of a host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostStatus {
-    /// Name, role and address.
-    pub host: HostRecord,
-    /// Address at which the machine reaches the host.
-    pub address: IpAddr,
-    /// Daemon state.
-    pub state: HostState,
-    /// Whether the host's link is down.
-    pub is_link_down: bool,
-}
 
 /// Handle to a lab. Holds no open files.
 #[derive(Debug, Clone)]

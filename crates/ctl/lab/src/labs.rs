@@ -10,7 +10,7 @@ use crate::layout::Layout;
 use crate::lock;
 use crate::network;
 use crate::progress::ProgressCallback;
-use crate::record::{LabRecord, RECORD_FILE, validate_name};
+use crate::record::{LabRecord, RECORD_FILE, lab_names, validate_name};
 use crate::removal;
 use crate::site::Site;
 use crate::subnet;
@@ -179,11 +179,7 @@ impl Labs {
         // Stopped labs, for example after a reboot, keep their subnets reserved.
         used.extend(self.records()?.into_iter().map(|record| record.subnet));
 
-        subnet::choose(layout.subnet_seed(), &used).ok_or_else(|| {
-            LabError::Invalid(
-                "no free subnet available in 198.18.0.0/15: remove an existing lab".into(),
-            )
-        })
+        subnet::choose(layout.subnet_seed(), &used).ok_or_else(subnet::exhausted)
     }
 
     /// Opens an existing lab, regardless of its state. Returns [`LabError::NoSuchLab`] if it does
@@ -202,29 +198,16 @@ impl Labs {
 
     /// Returns the names of all labs, including incomplete ones.
     pub fn list(&self) -> Result<Vec<String>, LabError> {
-        let entries = match fs::read_dir(&self.root) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(LabError::with_path("read", &self.root)(error)),
-        };
-
-        let mut names = Vec::new();
-        for entry in entries.flatten() {
-            if entry.file_type().is_ok_and(|kind| kind.is_dir())
-                && let Ok(name) = entry.file_name().into_string()
-                && validate_name(&name).is_ok()
-            {
-                names.push(name);
-            }
-        }
-        names.sort();
-        Ok(names)
+        lab_names(&self.root)
     }
 
     /// Removes a lab and its processes, links, namespaces, mounts, cgroups and files. Works even if
     /// the record is corrupt.
     pub fn remove(&self, name: &str, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         validate_name(name)?;
+        if matches!(self.root.join(name).try_exists(), Ok(false)) {
+            return Err(LabError::NoSuchLab(name.to_owned()));
+        }
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::NotRoot);
         }

@@ -11,8 +11,12 @@
 //! namespaces, a lab creates one directory, one veth link and one cgroup.
 //!
 //! Start with [`Labs`], which creates, opens, lists and removes labs. [`Lab`] operates on a single
-//! lab. The private modules are:
+//! lab. [`DockerLabs`] and [`DockerLab`] do the same with containers as hosts, without root but also
+//! without topologies and faults. The private modules are:
 //!
+//! - `docker`: that driver. It uses only `error`, `progress`, `record`, `site`, `status` and
+//!   `subnet`, none of which needs Linux.
+//! - `status`: the state of a host.
 //! - `layout`: paths and names of lab resources (no I/O).
 //! - `record`: persistent lab configuration.
 //! - `subnet`: address allocation (no I/O).
@@ -27,6 +31,7 @@
 
 mod cgroup;
 mod daemon;
+mod docker;
 mod error;
 mod fault;
 mod host;
@@ -41,15 +46,18 @@ mod progress;
 mod record;
 mod removal;
 mod site;
+mod status;
 mod subnet;
 mod tool;
 
+pub use docker::{DockerLab, DockerLabs, DockerOptions, PublishedPort};
 pub use error::LabError;
 pub use fault::delay::delay_packets;
 pub use fault::{Fault, FaultKind, Protocol};
-pub use lab::{HostState, HostStatus, Lab};
+pub use lab::Lab;
 pub use labs::{LabOptions, Labs, ROOT_ENV_VAR};
 pub use lock::LockGuard;
 pub use progress::{ProgressCallback, ProgressEvent};
 pub use record::{HostRecord, Role};
 pub use site::{Site, Topology};
+pub use status::{HostState, HostStatus};

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
@@ -28,6 +29,15 @@ pub enum Role {
     Manager,
     /// Worker host, named `w1`, `w2`, …
     Worker,
+}
+
+impl Role {
+    fn plural(self) -> &'static str {
+        match self {
+            Self::Manager => "managers",
+            Self::Worker => "workers",
+        }
+    }
 }
 
 /// Configuration of a lab host.
@@ -184,15 +194,11 @@ impl LabRecord {
     /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may
     /// depend on any of them.
     pub(crate) fn add_hosts_up_to(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
-        let roles = [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)];
-        for (role, requested, max) in roles {
+        for (role, requested) in [(Role::Manager, managers), (Role::Worker, workers)] {
+            validate_count(role, requested)?;
+
             let existing = self.hosts.iter().filter(|host| host.role == role).count();
-            let plural = format!("{role:?}s").to_lowercase();
-            if requested > max {
-                return Err(LabError::Invalid(format!(
-                    "invalid number of {plural} {requested}: expected 0 to {max}"
-                )));
-            }
+            let plural = role.plural();
             if existing > usize::from(requested) {
                 return Err(LabError::Invalid(format!(
                     "lab {:?} already has {existing} {plural}, more than the {requested} \
@@ -201,7 +207,7 @@ impl LabRecord {
                 )));
             }
 
-            let existing = u8::try_from(existing).unwrap_or(max);
+            let existing = u8::try_from(existing).unwrap_or(requested);
             for index in existing..requested {
                 let host = new_host(&self.subnet, role, index);
                 if let Some(owner) = self.hosts.iter().find(|other| other.address == host.address) {
@@ -227,30 +233,65 @@ impl LabRecord {
             return Ok(host);
         }
 
-        let available: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
-        Err(LabError::NoSuchHost {
-            lab: self.name.clone(),
-            host: name.to_owned(),
-            available: available.join(", "),
-        })
+        Err(no_such_host(&self.name, name, &self.hosts))
     }
 
     /// Loads the record from a lab directory.
     pub(crate) fn load(dir: &Path) -> Result<Self, LabError> {
-        let text = std::fs::read_to_string(dir.join(RECORD_FILE))
-            .map_err(|error| unreadable_record(dir, &error))?;
-        serde_json::from_str(&text).map_err(|error| unreadable_record(dir, &error))
+        load(dir)
     }
 
     /// Writes the record atomically.
     pub(crate) fn save(&self, dir: &Path) -> Result<(), LabError> {
-        let path = dir.join(RECORD_FILE);
-        let temp_path = dir.join("lab.json.new");
-        let text =
-            serde_json::to_string_pretty(self).map_err(LabError::with_path("write", &path))?;
+        save(self, dir)
+    }
+}
 
-        std::fs::write(&temp_path, text).map_err(LabError::with_path("write", &temp_path))?;
-        std::fs::rename(&temp_path, &path).map_err(LabError::with_path("write", &path))
+/// Loads the record of either driver from a lab directory.
+pub(crate) fn load<T: DeserializeOwned>(dir: &Path) -> Result<T, LabError> {
+    let text = std::fs::read_to_string(dir.join(RECORD_FILE))
+        .map_err(|error| unreadable_record(dir, &error))?;
+    serde_json::from_str(&text).map_err(|error| unreadable_record(dir, &error))
+}
+
+/// Writes the record of either driver atomically.
+pub(crate) fn save(record: &impl Serialize, dir: &Path) -> Result<(), LabError> {
+    let path = dir.join(RECORD_FILE);
+    let temp_path = dir.join("lab.json.new");
+    let text = serde_json::to_string_pretty(record).map_err(LabError::with_path("write", &path))?;
+
+    std::fs::write(&temp_path, text).map_err(LabError::with_path("write", &temp_path))?;
+    std::fs::rename(&temp_path, &path).map_err(LabError::with_path("write", &path))
+}
+
+/// Returns the sorted names of the lab directories in `root`.
+pub(crate) fn lab_names(root: &Path) -> Result<Vec<String>, LabError> {
+    let entries = match std::fs::read_dir(root) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(LabError::with_path("read", root)(error)),
+    };
+
+    let mut names = Vec::new();
+    for entry in entries.flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir())
+            && let Ok(name) = entry.file_name().into_string()
+            && validate_name(&name).is_ok()
+        {
+            names.push(name);
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Returns the error for a host that is not among the `hosts` of `lab`.
+pub(crate) fn no_such_host(lab: &str, host: &str, hosts: &[HostRecord]) -> LabError {
+    let available: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+    LabError::NoSuchHost {
+        lab: lab.to_owned(),
+        host: host.to_owned(),
+        available: available.join(", "),
     }
 }
 
@@ -258,7 +299,22 @@ fn unreadable_record(dir: &Path, error: &dyn std::error::Error) -> LabError {
     LabError::Record { path: dir.to_owned(), reason: error.to_string() }
 }
 
-fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
+/// Validates that a subnet has addresses for `count` hosts of a role.
+pub(crate) fn validate_count(role: Role, count: u8) -> Result<(), LabError> {
+    let max = match role {
+        Role::Manager => MAX_MANAGERS,
+        Role::Worker => MAX_WORKERS,
+    };
+    if count <= max {
+        return Ok(());
+    }
+
+    let plural = role.plural();
+    Err(LabError::Invalid(format!("invalid number of {plural} {count}: expected 0 to {max}")))
+}
+
+/// Returns the host of a role at the zero-based `index`.
+pub(crate) fn new_host(subnet: &Ipv4Net, role: Role, index: u8) -> HostRecord {
     let (letter, address) = match role {
         Role::Manager => ('m', subnet::manager_address(subnet, index)),
         Role::Worker => ('w', subnet::worker_address(subnet, index)),

@@ -6,6 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use fnv::FnvHasher;
 use ipnet::Ipv4Net;
 
+use crate::error::LabError;
+
 /// Start of 198.18.0.0/15, which is reserved for network testing (RFC 2544) and is not used for
 /// cluster subnets.
 const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
@@ -31,6 +33,11 @@ pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
         .map(|step| FIRST_SUBNET + (start + step) % SUBNET_COUNT * SUBNET_SIZE)
         .map(|base| Ipv4Net::new_assert(Ipv4Addr::from(base), 24))
         .find(|subnet| !used.iter().any(|other| overlaps(subnet, other)))
+}
+
+/// Returns the error for the case that [`choose`] finds no subnet.
+pub(crate) fn exhausted() -> LabError {
+    LabError::Invalid("no free subnet available in 198.18.0.0/15: remove an existing lab".into())
 }
 
 /// Returns whether two networks overlap.

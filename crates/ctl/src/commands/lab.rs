@@ -2,21 +2,25 @@
 //! module forms the cluster.
 
 mod cluster;
+mod docker;
 mod down;
+mod driver;
 mod env;
 mod exec;
 mod fault;
+mod logs;
 mod ls;
 mod network;
 mod power;
 mod up;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use swarm_lab::{Lab, Labs, ProgressEvent};
+use swarm_lab::{Lab, ProgressEvent};
 use tokio::task::spawn_blocking;
 
 use crate::output;
+use driver::AnyLab;
 
 /// Subcommands of `lab`.
 #[derive(Subcommand, Debug)]
@@ -27,10 +31,12 @@ pub enum LabCommand {
     /// List lab hosts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Print the shell commands that connect swarmctl and docker to a host
+    /// Print the shell commands that connect swarmctl to a host (and docker, unless the lab runs in Docker)
     Env(env::EnvFlags),
     /// Run a command on a host
     Exec(exec::ExecFlags),
+    /// Print the log of swarmd on a host
+    Logs(logs::LogsFlags),
     /// Kill swarmd on hosts (SIGKILL), leaving containers running
     Kill(power::KillFlags),
     /// Stop swarmd on hosts (SIGTERM), leaving containers running
@@ -65,6 +71,7 @@ impl LabCommand {
             Self::Ls(flags) => flags.run().await,
             Self::Env(flags) => flags.run().await,
             Self::Exec(flags) => flags.run().await,
+            Self::Logs(flags) => flags.run().await,
             Self::Kill(flags) => flags.run().await,
             Self::Stop(flags) => flags.run().await,
             Self::Start(flags) => flags.run().await,
@@ -90,11 +97,27 @@ struct NameFlag {
 
 impl NameFlag {
     /// Opens the lab and runs `f` on a blocking thread.
+    async fn with_any_lab<T: Send + 'static>(
+        self,
+        f: impl FnOnce(AnyLab) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        spawn_blocking(move || f(AnyLab::open(&self.name)?)).await?
+    }
+
+    /// Like [`Self::with_any_lab`], for the commands that only the namespace driver has.
     async fn with_lab<T: Send + 'static>(
         self,
         f: impl FnOnce(&mut Lab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        spawn_blocking(move || f(&mut Labs::default().open(&self.name)?)).await?
+        self.with_any_lab(|lab| match lab {
+            AnyLab::Namespace(mut lab) => f(&mut lab),
+            AnyLab::Docker(lab) => bail!(
+                "lab {:?} runs in Docker, but this command requires a lab that root has created \
+                 with --driver namespace",
+                lab.options().name
+            ),
+        })
+        .await
     }
 }
 

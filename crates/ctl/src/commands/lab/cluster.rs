@@ -6,17 +6,22 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use futures::future::try_join_all;
 use swarm_api::{Cluster, Node, NodeRole, NodeState, Reachability};
-use swarm_rpc::{ErrorReason, InitRequest, JoinRequest, ListNodesRequest, LocalState};
+use swarm_client::{Client, call};
+use swarm_rpc::{
+    ErrorReason, GetClusterRequest, InfoRequest, InfoResponse, InitRequest, JoinRequest,
+    ListNodesRequest, LocalState,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use crate::client::target::DaemonTarget;
-use crate::client::{Client, call, into_local_response};
-use crate::commands::cluster::{Role, get_cluster, join_token};
+use crate::client::into_local_response;
+use crate::commands::cluster::{Role, join_token};
 use crate::output;
 
 /// Timeout for a join, which takes one or two round trips plus a snapshot transfer for a manager.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for a call to a cluster that has no leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all nodes to become ready after the last join.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time to wait before printing the nodes that are not ready yet.
@@ -31,52 +36,52 @@ pub struct Member {
     pub advertise_addr: String,
     /// Whether the host joins as a manager.
     pub is_manager: bool,
-    /// Control socket, in `SWARM_HOST` format.
-    pub socket: String,
+    /// Connection to the control socket.
+    pub client: Client,
 }
 
-/// Creates the cluster or adds missing members, and waits until all are ready.
-pub async fn form_cluster(members: &[Member]) -> Result<()> {
-    let mut clients = Vec::new();
-    for member in members {
-        clients.push(
-            Client::connect(&DaemonTarget::from_host(&member.socket)).await?.with_leader_wait(None),
-        );
+impl Member {
+    async fn info(&self) -> Result<InfoResponse> {
+        let result = self.client.node().info(InfoRequest {}).await;
+        into_local_response(result).with_context(|| self.name.clone())
     }
+}
 
-    let manager_index = match find_manager(&clients).await? {
-        Some(index) => index,
-        None => init_cluster(members, &clients).await?,
+/// Creates the cluster or adds missing members, and waits until all are ready. Returns a connection
+/// to a manager.
+pub async fn form_cluster(members: &[Member]) -> Result<Client> {
+    let manager = match find_manager(members).await? {
+        Some(manager) => manager,
+        None => init_cluster(members).await?,
     };
 
-    let manager_client = clients.get(manager_index).context("no manager available")?;
-    let cluster = get_cluster(manager_client).await?;
-    let addr = manager_client.info().await?.addr;
+    let manager_client = manager.client.clone().with_retry_timeout(LEADER_TIMEOUT);
+    let response = call!(manager_client, get_cluster, GetClusterRequest {})?;
+    let cluster = response.cluster.context("manager response contains no cluster object")?;
+    let addr = manager.info().await?.addr;
 
     // Managers join sequentially, because each join changes the quorum.
     let (managers, workers): (Vec<_>, Vec<_>) =
-        members.iter().zip(&clients).partition(|(member, _)| member.is_manager);
-    for (member, client) in managers {
-        join_member(member, client, &cluster, &addr).await?;
+        members.iter().partition(|member| member.is_manager);
+    for member in managers {
+        join_member(member, &cluster, &addr).await?;
     }
-    try_join_all(
-        workers.iter().map(|(member, client)| join_member(member, client, &cluster, &addr)),
-    )
-    .await?;
+    try_join_all(workers.iter().map(|member| join_member(member, &cluster, &addr))).await?;
 
-    wait_until_ready(manager_client, members).await
+    wait_until_ready(&manager_client, members).await?;
+    Ok(manager_client)
 }
 
-/// Returns the index of the first member that serves the control API, waiting for managers that are
-/// still starting. Returns `None` if no member is a manager yet.
-async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
+/// Returns the first member that serves the control API, waiting for managers that are still
+/// starting. Returns `None` if no member is a manager yet.
+async fn find_manager(members: &[Member]) -> Result<Option<&Member>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let mut has_manager = false;
-        for (index, client) in clients.iter().enumerate() {
-            let info = client.info().await?;
+        for member in members {
+            let info = member.info().await?;
             if info.control_available {
-                return Ok(Some(index));
+                return Ok(Some(member));
             }
             has_manager |= info.state() != LocalState::Inactive && info.role() == NodeRole::Manager;
         }
@@ -91,19 +96,18 @@ async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     }
 }
 
-/// Initializes the cluster on the first manager and returns the index of that member.
-async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
-    let index =
-        members.iter().position(|member| member.is_manager).context("the lab has no manager")?;
-    let member = &members[index];
-    let client = &clients[index];
+/// Initializes the cluster on the first manager and returns that member.
+async fn init_cluster(members: &[Member]) -> Result<&Member> {
+    let member =
+        members.iter().find(|member| member.is_manager).context("the lab has no manager")?;
 
     let request =
         InitRequest { advertise_addr: member.advertise_addr.clone(), ..InitRequest::default() };
-    into_local_response(client.node().init(request).await).with_context(|| member.name.clone())?;
+    into_local_response(member.client.node().init(request).await)
+        .with_context(|| member.name.clone())?;
 
     let deadline = Instant::now() + READY_TIMEOUT;
-    while !client.info().await?.control_available {
+    while !member.info().await?.control_available {
         if Instant::now() >= deadline {
             bail!("{}: the first manager did not become ready", member.name);
         }
@@ -111,17 +115,12 @@ async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
     }
 
     output::diagnostic(format_args!("{} initialized the cluster", member.name));
-    Ok(index)
+    Ok(member)
 }
 
 /// Joins the member unless it has already joined. Retries while the cluster is unavailable, which
 /// happens on a busy machine.
-async fn join_member(
-    member: &Member,
-    client: &Client,
-    cluster: &Cluster,
-    manager_addr: &str,
-) -> Result<()> {
+async fn join_member(member: &Member, cluster: &Cluster, manager_addr: &str) -> Result<()> {
     let role = if member.is_manager { Role::Manager } else { Role::Worker };
     let request = JoinRequest {
         advertise_addr: member.advertise_addr.clone(),
@@ -131,8 +130,8 @@ async fn join_member(
     };
 
     let deadline = Instant::now() + JOIN_TIMEOUT;
-    while client.info().await?.state() == LocalState::Inactive {
-        let mut node = client.node();
+    while member.info().await?.state() == LocalState::Inactive {
+        let mut node = member.client.node();
         let Ok(result) = timeout_at(deadline, node.join(request.clone())).await else {
             bail!("{} did not join within {} s", member.name, JOIN_TIMEOUT.as_secs());
         };
@@ -147,7 +146,7 @@ async fn join_member(
         }
 
         // An admitted node finishes joining in the background; `wait_until_ready` waits for it.
-        if result.is_err() && client.info().await?.state() != LocalState::Inactive {
+        if result.is_err() && member.info().await?.state() != LocalState::Inactive {
             output::diagnostic(format_args!("{} is joining", member.name));
             break;
         }

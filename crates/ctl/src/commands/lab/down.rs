@@ -2,20 +2,30 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_lab::Labs;
+use swarm_lab::{DockerLabs, Labs};
 use tokio::task::spawn_blocking;
 
+use super::driver::Driver;
 use super::{NameFlag, print_step};
 
 #[derive(Args, Debug)]
 pub struct DownFlags {
     #[command(flatten)]
     lab: NameFlag,
+    /// Driver of the lab, which is required only for a Docker lab of another user
+    #[arg(long, value_enum)]
+    driver: Option<Driver>,
 }
 
 impl DownFlags {
     /// Removes the lab, even if it is incomplete.
     pub async fn run(self) -> Result<()> {
-        spawn_blocking(move || Ok(Labs::default().remove(&self.lab.name, &print_step)?)).await?
+        let name = self.lab.name;
+        let removal =
+            spawn_blocking(move || match self.driver.unwrap_or_else(|| Driver::of(&name)) {
+                Driver::Namespace => Labs::default().remove(&name, &print_step),
+                Driver::Docker => DockerLabs::for_user()?.remove(&name, &print_step),
+            });
+        Ok(removal.await??)
     }
 }

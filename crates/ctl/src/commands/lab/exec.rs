@@ -28,7 +28,7 @@ impl ExecFlags {
     pub async fn run(self) -> Result<()> {
         let Self { lab, node, command } = self;
         let status = lab
-            .with_lab(move |lab| {
+            .with_any_lab(move |lab| {
                 let (executable, arguments) =
                     command.split_first().context("a command is required")?;
                 lab.command(&node, executable)?

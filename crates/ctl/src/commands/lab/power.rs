@@ -42,7 +42,7 @@ impl KillFlags {
     /// Sends SIGKILL to the daemons.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.kill(node))?)).await
+        lab.with_any_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.kill(node))?)).await
     }
 }
 
@@ -50,7 +50,7 @@ impl StopFlags {
     /// Sends SIGTERM to the daemons and waits for them to exit.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.stop(node))?)).await
+        lab.with_any_lab(move |lab| Ok(nodes.iter().try_for_each(|node| lab.stop(node))?)).await
     }
 }
 
@@ -58,7 +58,7 @@ impl StartFlags {
     /// Starts the daemons and waits until they are ready.
     pub async fn run(self) -> Result<()> {
         let HostFlags { lab, nodes } = self.hosts;
-        lab.with_lab(move |lab| {
+        lab.with_any_lab(move |lab| {
             for node in &nodes {
                 lab.start(node)?;
             }

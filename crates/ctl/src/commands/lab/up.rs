@@ -3,13 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use swarm_lab::{LabOptions, Labs, Role, Site, Topology};
+use swarm_lab::{DockerOptions, LabOptions, Labs, PublishedPort, Role, Site, Topology};
 use tokio::task::spawn_blocking;
 
 use super::cluster::{self, Member};
-use super::{NameFlag, print_step};
+use super::driver::Driver;
+use super::{NameFlag, docker, print_step};
+use crate::client::Client;
+use crate::client::target::DaemonTarget;
 use crate::output;
 
 /// Timeout for a daemon to open its socket, which can take seconds on a busy machine.
@@ -25,6 +28,16 @@ pub struct UpFlags {
     workers: u8,
     #[command(flatten)]
     lab: NameFlag,
+    /// Run the hosts in namespaces, which requires root, or in Docker containers (default: the
+    /// driver of an existing lab, or namespace)
+    #[arg(long, value_enum)]
+    driver: Option<Driver>,
+    /// Image of the hosts, for the docker driver (default: swarmd:VERSION)
+    #[arg(long)]
+    image: Option<String>,
+    /// Publish a port of m1 on 127.0.0.1, for the docker driver (repeatable)
+    #[arg(short, long, value_name = "[LOCAL_PORT:]PORT[/udp]")]
+    publish: Vec<PublishedPort>,
     /// Path to the daemon binary (default: swarmd next to swarmctl)
     #[arg(long, value_name = "PATH")]
     swarmd: Option<PathBuf>,
@@ -52,6 +65,52 @@ impl UpFlags {
         if self.managers == 0 && !self.no_cluster {
             bail!("--managers must be at least 1 to form a cluster");
         }
+
+        let name = &self.lab.name;
+        match self.driver.unwrap_or_else(|| Driver::of(name)) {
+            Driver::Namespace => self.start_in_namespaces().await?,
+            Driver::Docker => docker::up(self.docker_options()?).await?,
+        }
+        self.print_next_steps(name)
+    }
+
+    fn docker_options(&self) -> Result<DockerOptions> {
+        let has_topology = !self.topology.sites(self.managers, self.workers)?.is_empty();
+        for (flag, is_set) in [
+            ("--swarmd", self.swarmd.is_some()),
+            ("--install", self.install.is_some()),
+            ("--no-cluster", self.no_cluster),
+            ("--topology", has_topology),
+            ("--site", !self.sites.is_empty()),
+            ("--disk-size", self.disk_size.is_some()),
+        ] {
+            ensure!(!is_set, "{flag} requires --driver namespace");
+        }
+
+        let name = self.lab.name.clone();
+        ensure!(
+            Labs::default().open(&name).is_err(),
+            "lab {name:?} already exists with the namespace driver: select another --name"
+        );
+
+        let default_image = DockerOptions::default_image(swarm_api::version::binary());
+        Ok(DockerOptions {
+            name,
+            managers: self.managers,
+            workers: self.workers,
+            image: self.image.clone().unwrap_or(default_image),
+            ports: self.publish.clone(),
+        })
+    }
+
+    async fn start_in_namespaces(&self) -> Result<()> {
+        ensure!(self.image.is_none(), "--image requires --driver docker");
+        ensure!(self.publish.is_empty(), "--publish requires --driver docker");
+        ensure!(
+            Driver::of(&self.lab.name) == Driver::Namespace,
+            "lab {:?} already exists with the docker driver: select another --name",
+            self.lab.name
+        );
 
         let mut sites = self.topology.sites(self.managers, self.workers)?;
         sites.extend_from_slice(&self.sites);
@@ -89,18 +148,19 @@ impl UpFlags {
                 let is_manager = host.role == Role::Manager;
                 let needs_address = is_manager && host.private_address.is_some();
                 let public_address = lab.public_address(&host.name)?.to_string();
+                let target = DaemonTarget::from_host(&lab.socket_url(&host.name)?);
+                let client = Client::connect(&target).await?.with_leader_wait(None);
 
                 members.push(Member {
                     name: host.name.clone(),
                     advertise_addr: if needs_address { public_address } else { String::new() },
                     is_manager,
-                    socket: lab.socket_url(&host.name)?,
+                    client: swarm_client::Client::clone(&client),
                 });
             }
             cluster::form_cluster(&members).await?;
         }
-
-        self.print_next_steps(lab.name())
+        Ok(())
     }
 
     fn print_next_steps(&self, lab: &str) -> Result<()> {
