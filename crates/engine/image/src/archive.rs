@@ -26,7 +26,7 @@ use super::compression::{self, Compression};
 use super::config::ConfigFile;
 use super::digest::{self, HashingReader};
 use super::entries;
-use super::error::{ImageError, IoContext, Result};
+use super::error::{ImageError, IoContext, Limit, Result};
 use super::json::{MAX_JSON_SIZE, parse_like_go};
 use super::{ImageStore, Inner, Names, Platform};
 use crate::excerpt;
@@ -119,7 +119,10 @@ impl ArchiveContents {
             count += 1;
             if count > MAX_FILES {
                 let subject = "the number of files in the image archive".to_owned();
-                return Err(ImageError::LimitExceeded { subject, limit: MAX_FILES as u64 });
+                return Err(ImageError::LimitExceeded {
+                    subject,
+                    limit: Limit::Count(MAX_FILES as u64),
+                });
             }
 
             let name = normalize_name(&entry_name(&entry.metadata.path)?);
@@ -153,7 +156,10 @@ impl ArchiveContents {
                 .read_to_end(&mut bytes)
                 .context(|| format!("read {subject}"))?;
             if bytes.len() as u64 > MAX_JSON_SIZE {
-                return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON_SIZE });
+                return Err(ImageError::LimitExceeded {
+                    subject,
+                    limit: Limit::Bytes(MAX_JSON_SIZE),
+                });
             }
             self.documents.insert(name, bytes);
         } else {
@@ -288,7 +294,10 @@ impl<'a> DocumentReader<'a> {
         let bytes = self.inner.blobs.read_json(digest)?;
         let Some(remaining_bytes) = self.remaining_bytes.checked_sub(bytes.len() as u64) else {
             let subject = "the total size of the documents in the image archive".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Bytes(MAX_DOCUMENT_BYTES),
+            });
         };
 
         self.remaining_bytes = remaining_bytes;
@@ -349,7 +358,10 @@ fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
 fn entry_name(raw: &[u8]) -> Result<String> {
     if raw.len() > MAX_NAME_LEN {
         let subject = format!("the length of the name \"{}\" in the image archive", excerpt(raw));
-        return Err(ImageError::LimitExceeded { subject, limit: MAX_NAME_LEN as u64 });
+        return Err(ImageError::LimitExceeded {
+            subject,
+            limit: Limit::Bytes(MAX_NAME_LEN as u64),
+        });
     }
     Ok(String::from_utf8_lossy(raw).into_owned())
 }
@@ -358,7 +370,7 @@ fn entry_name(raw: &[u8]) -> Result<String> {
 fn check_count(subject: &str, count: usize) -> Result<()> {
     if count > MAX_IMAGES {
         let subject = subject.to_owned();
-        return Err(ImageError::LimitExceeded { subject, limit: MAX_IMAGES as u64 });
+        return Err(ImageError::LimitExceeded { subject, limit: Limit::Count(MAX_IMAGES as u64) });
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use tempfile::{NamedTempFile, TempPath};
 
 use super::digest::{self, Hasher};
 use super::disk_pressure::SpaceCheck;
-use super::error::{ImageError, IoContext, Result};
+use super::error::{ImageError, IoContext, Limit, Result};
 use super::growing_file::GrowingFile;
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Manifest};
@@ -78,7 +78,7 @@ impl Blobs {
         if size > MAX_JSON_SIZE {
             return Err(ImageError::LimitExceeded {
                 subject: format!("blob {digest}"),
-                limit: MAX_JSON_SIZE,
+                limit: Limit::Bytes(MAX_JSON_SIZE),
             });
         }
 
@@ -140,7 +140,7 @@ impl Blobs {
             if size > MAX_BLOB_SIZE {
                 return Err(ImageError::LimitExceeded {
                     subject: subject.to_owned(),
-                    limit: MAX_BLOB_SIZE,
+                    limit: Limit::Bytes(MAX_BLOB_SIZE),
                 });
             }
 

@@ -6,7 +6,7 @@ use swarm_reference::{ImageRef, strip_tag};
 
 use super::catalog::Records;
 use super::config::ConfigFile;
-use super::error::{ImageError, Result};
+use super::error::{ImageError, Limit, Result};
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST, Platform};
 use super::registry::{Registry, RegistryAuth, retry};
@@ -271,7 +271,7 @@ pub(super) async fn fetch_limited_blob(
         stream.next().await.map_err(|error| registry.error(error.to_string()))?
     {
         if (bytes.len() + chunk.len()) as u64 > limit {
-            return Err(ImageError::LimitExceeded { subject, limit });
+            return Err(ImageError::LimitExceeded { subject, limit: Limit::Bytes(limit) });
         }
         bytes.extend_from_slice(&chunk);
     }

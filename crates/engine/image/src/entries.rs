@@ -19,7 +19,7 @@ pub(super) use self::header::Metadata;
 use self::header::{BLOCK_SIZE, Block};
 use self::pax::Records;
 use self::sparse::Layout;
-use super::error::{ImageError, Result};
+use super::error::{ImageError, Limit, Result};
 use crate::excerpt;
 
 /// Maximum total header size per entry. Typical entries use a few hundred bytes, or about 64 KiB
@@ -205,7 +205,10 @@ pub(super) fn for_each(
         total_size = total_size.saturating_add(layout.file_size());
         if total_size > MAX_UNPACKED_SIZE {
             let subject = format!("total file size of the {subject}");
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Bytes(MAX_UNPACKED_SIZE),
+            });
         }
 
         let stored_size = layout.stored_size();

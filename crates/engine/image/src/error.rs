@@ -1,7 +1,7 @@
 //! Image store errors, classified by how the caller can handle them.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use swarm_reference::ImageRefError;
 
@@ -50,7 +50,7 @@ pub enum ImageError {
     UnsafeEntry { path: String, reason: String },
     /// The content exceeds a size or count limit.
     #[error("{subject} exceeds the limit of {limit}")]
-    LimitExceeded { subject: String, limit: u64 },
+    LimitExceeded { subject: String, limit: Limit },
     /// The image cannot be removed in its current state.
     #[error("conflict: {0}")]
     Conflict(String),
@@ -88,6 +88,12 @@ pub enum ImageError {
     /// requested by the registry.
     #[error("failed to pull {reference}: registry {registry} is busy: {}", excerpt(reason))]
     Busy { registry: String, reference: String, reason: String, retry_after: Option<Duration> },
+    /// The connection broke before the response was complete.
+    #[error(
+        "failed to pull {reference}: connection to registry {registry} was interrupted: {}",
+        excerpt(reason)
+    )]
+    Disconnected { registry: String, reference: String, reason: String },
     /// The registry returned another error or an invalid response.
     #[error("failed to pull {reference}: error from registry {registry}: {}", excerpt(reason))]
     Registry { registry: String, reference: String, reason: String },
@@ -128,7 +134,30 @@ impl ImageError {
 
     /// Returns whether the registry is temporarily unable to answer.
     pub(crate) fn is_outage(&self) -> bool {
-        matches!(self, Self::Busy { .. } | Self::Timeout { .. } | Self::Unreachable { .. })
+        self.is_transient() || matches!(self, Self::Timeout { .. } | Self::Unreachable { .. })
+    }
+
+    /// Returns whether the registry was reached, and a prompt retry may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Busy { .. } | Self::Disconnected { .. })
+    }
+}
+
+/// The limit that an [`ImageError::LimitExceeded`] reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Limit {
+    /// A size or a length.
+    Bytes(u64),
+    /// A number of the items that the error's subject names.
+    Count(u64),
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bytes(bytes) => write!(f, "{bytes} bytes"),
+            Self::Count(count) => write!(f, "{count}"),
+        }
     }
 }
 

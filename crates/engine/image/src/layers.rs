@@ -21,7 +21,7 @@ use super::blobs::{self, Blobs, MAX_BLOB_SIZE, create_private_dir, sync_dir};
 use super::compression;
 use super::digest::{self, HashingReader};
 use super::entries::MAX_UNPACKED_SIZE;
-use super::error::{ImageError, IoContext, Result};
+use super::error::{ImageError, IoContext, Limit, Result};
 use super::manifest::Layer;
 use super::unpack;
 
@@ -174,7 +174,10 @@ impl Layers {
         // Check again because other layers may have been unpacked concurrently.
         if staged.size > self.remaining_quota(image_layers)? {
             let subject = "unpacked image size".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Bytes(MAX_UNPACKED_SIZE),
+            });
         }
         self.publish(staged, layer)
     }

@@ -86,7 +86,7 @@ pub use self::compression::decompress_any;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig, InvalidPort, TooManyVariables};
 pub use self::distribution::Distribution;
 pub use self::documents::PeerPlatforms;
-pub use self::error::{ImageError, Result};
+pub use self::error::{ImageError, Limit, Result};
 pub use self::gc::GcCandidate;
 pub use self::index::IndexEntrySpec;
 pub use self::json::MAX_JSON_SIZE;

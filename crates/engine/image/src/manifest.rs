@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::search::{MAX_SEARCHED_DOCUMENTS, ManifestSearch};
 use super::config::{ConfigFile, History, ImageConfig, host_architecture, or_default};
 use super::digest;
-use super::error::{ImageError, Result};
+use super::error::{ImageError, Limit, Result};
 use super::json::parse_like_go;
 use crate::excerpt;
 
@@ -255,7 +255,10 @@ impl Document {
         }
         if manifest.layers.len() > MAX_LAYERS {
             let subject = "number of layers".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Count(MAX_LAYERS as u64),
+            });
         }
 
         Ok(Self::Manifest(manifest))

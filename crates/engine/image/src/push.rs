@@ -173,6 +173,9 @@ pub(super) fn to_push_error(reference: &ImageRef, error: ImageError) -> ImageErr
         ImageError::Unreachable { reason, .. } => {
             format!("registry is unreachable: {}", excerpt(reason))
         }
+        ImageError::Disconnected { reason, .. } => {
+            format!("connection was interrupted: {}", excerpt(reason))
+        }
         ImageError::Timeout { .. } => "request timed out".to_owned(),
         ImageError::NotInRegistry { .. } => "repository not found".to_owned(),
         // The reason is generated locally and includes a remediation hint, so it is not truncated.

@@ -42,7 +42,7 @@ use self::tls_error::TlsHints;
 pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
 use super::blobs::{MAX_BLOB_SIZE, verify_digest};
 use super::digest;
-use super::error::{ImageError, Result};
+use super::error::{ImageError, Limit, Result};
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{DOCKER_MANIFEST, DOCKER_MANIFEST_LIST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 
@@ -229,9 +229,8 @@ impl Registry {
     /// for images that exist only in the cluster, so it must fail immediately.
     fn may_recover_from(&self, error: &ImageError) -> bool {
         match error {
-            ImageError::Busy { .. } => true,
             ImageError::Unreachable { .. } => self.has_responded.load(Ordering::Relaxed),
-            _ => false,
+            _ => error.is_transient(),
         }
     }
 
@@ -279,7 +278,7 @@ impl Registry {
 
         let subject = format!("manifest for {}", self.reference.familiar());
         let Some(bytes) = self.read_body(response, MAX_JSON_SIZE).await? else {
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON_SIZE });
+            return Err(ImageError::LimitExceeded { subject, limit: Limit::Bytes(MAX_JSON_SIZE) });
         };
 
         // The digest is computed from the content, because the registry's header is untrusted.
@@ -321,14 +320,25 @@ impl Registry {
             return Ok(BlobStream { resumed, body: response.into_body(MAX_BLOB_SIZE) });
         }
 
-        // A signed URL has probably expired. The registry signs a new one for the next attempt.
-        let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-        if is_denied && !self.is_own_response(&response) {
+        // These statuses of the storage concern neither the credentials nor the repository. A signed
+        // URL may have expired, and the registry signs a new one for the next attempt.
+        let is_unavailable = matches!(
+            status,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND
+        );
+        if is_unavailable && !self.is_own_response(&response) {
             let host = response.url().host_str().unwrap_or_default();
             let reason = format!("its storage at {host} responded with status {}", status.as_u16());
             return Err(self.error(reason));
         }
-        Err(self.status_error(response).await)
+
+        // The registry has served the manifest, so the repository and the tag exist.
+        Err(match self.status_error(response).await {
+            ImageError::NotInRegistry { .. } => {
+                self.error("status 404: a blob of the image is missing".to_owned())
+            }
+            error => error,
+        })
     }
 
     /// Returns the size in bytes of a blob whose descriptor omits it.
@@ -534,14 +544,14 @@ impl Registry {
         } else if error.is_connect() {
             ImageError::Unreachable { registry, reference, reason }
         } else if matches!(error, HttpError::Interrupted(_)) {
-            self.busy_error(reason)
+            ImageError::Disconnected { registry, reference, reason }
         } else {
             ImageError::Registry { registry, reference, reason }
         }
     }
 
     /// Returns an [`ImageError::Busy`] for a failure that is probably temporary.
-    pub(super) fn busy_error(&self, reason: String) -> ImageError {
+    fn busy_error(&self, reason: String) -> ImageError {
         ImageError::Busy {
             registry: self.reference.registry.clone(),
             reference: self.reference.familiar(),

@@ -22,7 +22,7 @@ use self::path::EntryPath;
 use self::root::{LayerRoot, Meta, SpecialFile};
 use super::disk_pressure::SpaceCheck;
 use super::entries::{self, Entry, Metadata};
-use super::error::{ImageError, IoContext, Result};
+use super::error::{ImageError, IoContext, Limit, Result};
 
 /// Maximum number of entries per layer. The largest real layers have a few hundred thousand.
 pub(super) const MAX_ENTRIES: u64 = 2_000_000;
@@ -77,7 +77,7 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         // Implicitly created parent directories are included in the limit.
         if entry_count + root.implicit_dir_count() > MAX_ENTRIES {
             let subject = "number of layer entries".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
+            return Err(ImageError::LimitExceeded { subject, limit: Limit::Count(MAX_ENTRIES) });
         }
 
         let path = EntryPath::parse(&entry.metadata.path)?;
@@ -86,7 +86,10 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
         total_size = total_size.saturating_add(entry.size());
         if total_size > quota {
             let subject = "unpacked image size".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED_SIZE });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Bytes(entries::MAX_UNPACKED_SIZE),
+            });
         }
         space_check.before_write(entry.size())?;
 
@@ -123,7 +126,10 @@ impl DirTimes {
         self.path_bytes += path.full_path().as_os_str().len();
         if self.path_bytes > MAX_DIR_PATH_BYTES {
             let subject = "total length of the layer's directory paths".to_owned();
-            return Err(ImageError::LimitExceeded { subject, limit: MAX_DIR_PATH_BYTES as u64 });
+            return Err(ImageError::LimitExceeded {
+                subject,
+                limit: Limit::Bytes(MAX_DIR_PATH_BYTES as u64),
+            });
         }
         self.times.push((path, mtime));
         Ok(())

@@ -33,7 +33,7 @@ impl DiskAdmission {
         if writable < bytes
             && let Ok(space) = self.platform.disk_space(&self.dir)
         {
-            return Err(InsufficientSpace { space, required_bytes: bytes });
+            return Err(InsufficientSpace { space, required_bytes: bytes, reserved_bytes: 0 });
         }
         Ok(())
     }

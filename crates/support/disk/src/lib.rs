@@ -90,12 +90,14 @@ impl DiskSpace {
     }
 
     fn bytes_level(&self) -> Level {
-        for (level, divisor, max_bytes) in THRESHOLDS {
-            if self.free_bytes < (self.total_bytes / divisor).min(max_bytes) {
-                return level;
-            }
-        }
-        Level::Normal
+        let mut levels = THRESHOLDS.into_iter().map(|(level, ..)| level);
+        levels.find(|&level| self.free_bytes < self.threshold(level)).unwrap_or(Level::Normal)
+    }
+
+    /// Returns the number of free bytes below which the disk has reached `level`.
+    fn threshold(&self, level: Level) -> u64 {
+        let entry = THRESHOLDS.into_iter().find(|(candidate, ..)| *candidate == level);
+        entry.map_or(0, |(_, divisor, max_bytes)| (self.total_bytes / divisor).min(max_bytes))
     }
 
     fn inodes_level(&self) -> Level {
@@ -119,10 +121,12 @@ impl DiskSpace {
         let after =
             Self { free_bytes: self.free_bytes.saturating_sub(required_bytes), ..self.clone() };
         if after.level() < level {
-            Ok(())
-        } else {
-            Err(InsufficientSpace { space: self, required_bytes })
+            return Ok(());
         }
+
+        let is_short_of_bytes = after.bytes_level() >= self.inodes_level().max(level);
+        let reserved_bytes = if is_short_of_bytes { self.threshold(level) } else { 0 };
+        Err(InsufficientSpace { space: self, required_bytes, reserved_bytes })
     }
 }
 
@@ -144,6 +148,8 @@ pub struct InsufficientSpace {
     pub space: DiskSpace,
     /// Number of bytes to write, or 0 if unknown.
     pub required_bytes: u64,
+    /// Number of bytes that the write must leave free, or 0 if no reserve caused the error.
+    pub reserved_bytes: u64,
 }
 
 impl InsufficientSpace {
@@ -157,7 +163,11 @@ impl InsufficientSpace {
             0 => String::new(),
             bytes => format!(" for {}", DecimalBytes(bytes)),
         };
-        format!("not enough disk space{required}{location}: {}", self.space)
+        let reserved = match self.reserved_bytes {
+            0 => String::new(),
+            bytes => format!(", and {} must stay free", DecimalBytes(bytes)),
+        };
+        format!("not enough disk space{required}{location}: {}{reserved}", self.space)
     }
 }
 
@@ -232,6 +242,7 @@ mod tests {
         let levels = [100_000, 400, 100].map(|free| files(free).level());
         assert_eq!(levels, [Level::Normal, Level::Critical, Level::Full]);
         assert_eq!(files(100).to_string(), "100 inodes left on /var/lib/swarmd");
+        assert_eq!(files(100).check(Level::Critical, 0).unwrap_err().reserved_bytes, 0);
     }
 
     #[test]
@@ -240,11 +251,13 @@ mod tests {
             space(free, 100_000_000_000).check(Level::Critical, required).unwrap_err()
         };
         let error = check_error(120_400_000, 0);
-        assert_eq!(error.to_string(), "not enough disk space: 120 MB left on /var/lib/swarmd");
-        let expected = "not enough disk space on node w1: 120 MB left on /var/lib/swarmd";
+        let cause = "120 MB left on /var/lib/swarmd, and 268 MB must stay free";
+        assert_eq!(error.to_string(), format!("not enough disk space: {cause}"));
+        let expected = format!("not enough disk space on node w1: {cause}");
         assert_eq!(error.with_location("node w1"), expected);
-        let expected = "not enough disk space for 2.0 GB: 1.9 GB left on /var/lib/swarmd";
-        assert_eq!(check_error(1_900_000_000, 2_000_000_000).to_string(), expected);
+        let expected = "not enough disk space for 2.0 GB: 2.1 GB left on /var/lib/swarmd, and \
+                        268 MB must stay free";
+        assert_eq!(check_error(2_100_000_000, 2_000_000_000).to_string(), expected);
         let formatted =
             [0, 999, 1_250_000, 47_000_000_000].map(|bytes| DecimalBytes(bytes).to_string());
         assert_eq!(formatted, ["0 B", "999 B", "1.2 MB", "47 GB"]);

@@ -12,7 +12,7 @@ use super::{
     ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, check_count, inspect_layer,
 };
 use crate::config::{ConfigFile, History, ImageConfig, RootFs, or_default};
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 use crate::json::parse_json;
 use crate::manifest::{Descriptor, MAX_LAYERS};
 use crate::{Inner, NewImage, Origin};
@@ -90,7 +90,10 @@ impl LegacyLoader<'_> {
             // Also ends a cycle of parents.
             if chain.len() == MAX_LAYERS {
                 let subject = "number of layers".to_owned();
-                return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
+                return Err(ImageError::LimitExceeded {
+                    subject,
+                    limit: Limit::Count(MAX_LAYERS as u64),
+                });
             }
 
             let (stored, config) = self.read_dir(&parent)?;

@@ -3,7 +3,7 @@
 
 use super::{Descriptor, Index, Platform};
 use crate::digest;
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 
 /// Maximum number of documents that a search loads below the first index.
 pub(crate) const MAX_SEARCHED_DOCUMENTS: usize = 16;
@@ -30,7 +30,7 @@ impl<'a> ManifestSearch<'a> {
             let subject = format!("the number of nested indexes of {}", self.name);
             return Err(ImageError::LimitExceeded {
                 subject,
-                limit: MAX_SEARCHED_DOCUMENTS as u64,
+                limit: Limit::Count(MAX_SEARCHED_DOCUMENTS as u64),
             });
         }
 

@@ -49,7 +49,7 @@ async fn restricted_pull_does_not_reuse_blobs_of_other_images() {
     let restriction = Some(Restriction { stack: "shop".into(), repository_allowed: false });
     let options = PullOptions { restriction, ..PullOptions::default() };
     let error = images.pull(&name, options, |_| ()).await.unwrap_err();
-    assert!(matches!(error, ImageError::NotInRegistry { .. }), "{error}");
+    assert!(error.to_string().ends_with("a blob of the image is missing"), "{error}");
     // Without a restriction the cache supplies the blobs.
     images.pull(&name, PullOptions::default(), |_| ()).await.unwrap();
     server.abort();

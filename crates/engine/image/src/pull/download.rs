@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use super::partial_file::{PartialFile, WriteLock};
 use crate::blobs::MAX_BLOB_SIZE;
-use crate::error::{ImageError, IoContext, Result};
+use crate::error::{ImageError, IoContext, Limit, Result};
 use crate::growing_file::GrowingFile;
 use crate::manifest::Descriptor;
 use crate::registry::retry::Retries;
@@ -47,7 +47,7 @@ impl Download<'_> {
         if self.blob.size > MAX_BLOB_SIZE {
             return Err(ImageError::LimitExceeded {
                 subject: self.subject(),
-                limit: MAX_BLOB_SIZE,
+                limit: Limit::Bytes(MAX_BLOB_SIZE),
             });
         }
 
@@ -130,9 +130,12 @@ impl Download<'_> {
             // A connection error is irrelevant if all bytes arrived. The digest is verified later.
             _ if partial.length >= self.blob.size => Ok(partial),
             Err(error) => Err(error),
+            // The response is complete, so this is no outage that is worth waiting out.
             Ok(()) => {
-                let reason = "connection closed before the download completed".to_owned();
-                Err(self.registry.busy_error(reason))
+                let Descriptor { digest, size, .. } = self.blob;
+                let length = partial.length;
+                let reason = format!("truncated to {length} of {size} bytes: blob {digest}");
+                Err(self.registry.error(reason))
             }
         }
     }
@@ -157,7 +160,7 @@ impl Download<'_> {
             if length > self.blob.size {
                 return Err(ImageError::LimitExceeded {
                     subject: self.subject(),
-                    limit: self.blob.size,
+                    limit: Limit::Bytes(self.blob.size),
                 });
             }
 

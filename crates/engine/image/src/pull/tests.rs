@@ -22,6 +22,7 @@ use crate::manifest::{
 };
 use crate::tests::fixture::{RawTar, count_entries, temp_store};
 
+mod errors;
 mod interruptions;
 mod overlap;
 mod public_registries;

@@ -6,7 +6,7 @@ use swarm_http_client::header::{ACCEPT, HeaderMap, LINK};
 
 use super::{Registry, retry};
 use crate::config::or_default;
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 use crate::manifest::{Descriptor, OCI_INDEX};
 
@@ -39,8 +39,8 @@ impl Registry {
     }
 
     async fn try_list_referrers(&self, digest: &str) -> Result<Vec<Descriptor>> {
-        let over_limit = |limit| ImageError::LimitExceeded {
-            subject: format!("the list of referrers of {digest}"),
+        let over_limit = |subject: &str, limit| ImageError::LimitExceeded {
+            subject: format!("the {subject} of the list of referrers of {digest}"),
             limit,
         };
 
@@ -54,7 +54,7 @@ impl Registry {
             let next = next_query(response.url(), response.headers());
 
             let body = self.read_body(response, remaining).await?;
-            let body = body.ok_or_else(|| over_limit(MAX_JSON_SIZE))?;
+            let body = body.ok_or_else(|| over_limit("size", Limit::Bytes(MAX_JSON_SIZE)))?;
             remaining -= body.len() as u64;
             referrers.extend(parse_json::<Page>(&body, "list of referrers")?.manifests);
 
@@ -62,7 +62,7 @@ impl Registry {
             query = format!("?{next}");
         }
 
-        Err(over_limit(MAX_PAGES as u64))
+        Err(over_limit("number of pages", Limit::Count(MAX_PAGES as u64)))
     }
 }
 

@@ -58,14 +58,14 @@ pub fn is_temporary(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 429 | 500 | 502..=504 | 520..=524)
 }
 
-/// Sends a request, and retries it a few times while the registry is busy.
+/// Sends a request, and retries it a few times while the registry is busy or drops the connection.
 pub async fn while_busy<T, F: Future<Output = Result<T>>>(
     mut request: impl FnMut() -> F,
 ) -> Result<T> {
     let mut retries = Retries::new(Duration::ZERO);
     loop {
         let error = match request().await {
-            Err(error @ ImageError::Busy { .. }) => error,
+            Err(error) if error.is_transient() => error,
             result => return result,
         };
         retries.wait(error).await?;

@@ -5,7 +5,7 @@ use swarm_http_client::header::LINK;
 use swarm_reference::ImageRef;
 
 use super::Registry;
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 
 /// Maximum number of tags in a repository.
@@ -32,7 +32,7 @@ impl Registry {
     pub(crate) async fn list_tags(&self) -> Result<Vec<String>> {
         let over_limit = || ImageError::LimitExceeded {
             subject: format!("the tag list of {}", self.reference.familiar_name()),
-            limit: MAX_TAGS as u64,
+            limit: Limit::Count(MAX_TAGS as u64),
         };
 
         let mut tags: Vec<String> = Vec::new();

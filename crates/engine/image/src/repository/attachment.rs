@@ -7,7 +7,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use super::Repository;
 use crate::artifact::RemoteManifest;
 use crate::digest;
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 use crate::manifest::{Descriptor, Index, OCI_INDEX};
 
@@ -93,7 +93,7 @@ impl Repository {
 
         let referrers = self.referrers(digest).await?;
         if referrers.len() > MAX_REFERRERS {
-            return Err(over_limit("number", MAX_REFERRERS as u64));
+            return Err(over_limit("number", Limit::Count(MAX_REFERRERS as u64)));
         }
 
         let mut names = TAG_SUFFIXES.map(|suffix| fallback_tag(digest) + suffix).to_vec();
@@ -107,7 +107,7 @@ impl Repository {
             let Some(attachment) = result else { continue };
             size += attachment.manifest.descriptor.size;
             if size > MAX_ATTACHMENT_BYTES {
-                return Err(over_limit("size", MAX_ATTACHMENT_BYTES));
+                return Err(over_limit("size", Limit::Bytes(MAX_ATTACHMENT_BYTES)));
             }
             attachments.push(attachment);
         }

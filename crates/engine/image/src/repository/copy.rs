@@ -9,7 +9,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Attachment, Repository};
 use crate::artifact::{Artifact, RemoteManifest};
-use crate::error::{ImageError, Result};
+use crate::error::{ImageError, Limit, Result};
 use crate::manifest::{Descriptor, Document};
 use crate::registry::retry;
 
@@ -107,7 +107,10 @@ impl Copier<'_> {
         } else {
             return Ok(());
         };
-        Err(ImageError::LimitExceeded { subject: subject.to_owned(), limit: limit as u64 })
+        Err(ImageError::LimitExceeded {
+            subject: subject.to_owned(),
+            limit: Limit::Count(limit as u64),
+        })
     }
 
     async fn fetch_entry(&self, digest: &str) -> Result<RemoteManifest> {
