@@ -27,10 +27,10 @@ const WIREGUARD_BINARY: &str = "swarmd-wireguard";
 const DNS_BINARY: &str = "swarmd-dns";
 /// Underlay address used outside a cluster. It is unreachable from other nodes.
 const STANDALONE_UNDERLAY: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// Delays after a failed removal of the boot rules. They are short, because tasks wait for it.
+/// Delays after a failed removal of the boot rules. The first is short, because the rules drop the
+/// packets of running tasks.
 const BOOT_RULES_BACKOFF: Backoff =
-    Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
-const BOOT_RULES_ATTEMPTS: usize = 5;
+    Backoff::new(Duration::from_millis(50), Duration::from_secs(60));
 
 /// The data plane and the sandboxes of this node.
 pub struct NodeNetwork {
@@ -155,17 +155,35 @@ async fn open_data_plane(config: NetConfig) -> Result<NodeNet, NetError> {
     Ok(net)
 }
 
-/// Only logs failures, because the remaining rules affect nothing but the tasks of operators.
+/// A failure does not delay the daemon, because the remaining rules affect nothing but the tasks of
+/// operators.
 async fn remove_boot_rules() {
-    for delay in BOOT_RULES_BACKOFF.delays().take(BOOT_RULES_ATTEMPTS) {
-        let removed = tokio::task::spawn_blocking(swarm_overlay_net::boot::remove_rules).await;
-        let Err(error) = removed.map_err(NetError::from).and_then(|result| result) else {
-            return;
-        };
+    remove_with_retries(|| async {
+        tokio::task::spawn_blocking(swarm_overlay_net::boot::remove_rules).await?
+    })
+    .await;
+}
 
-        tracing::warn!(%error, "failed to remove the boot rules");
-        tokio::time::sleep(delay).await;
-    }
+/// Returns after the first attempt. If that fails, retries in the background until one succeeds or
+/// the daemon exits.
+async fn remove_with_retries<F>(remove: impl Fn() -> F + Send + 'static)
+where
+    F: Future<Output = Result<(), NetError>> + Send,
+{
+    let Err(mut error) = remove().await else { return };
+
+    tokio::spawn(async move {
+        for delay in BOOT_RULES_BACKOFF.delays() {
+            tracing::warn!(%error, ?delay, "failed to remove the boot rules; retrying");
+            tokio::time::sleep(delay).await;
+
+            match remove().await {
+                Ok(()) => break,
+                Err(next) => error = next,
+            }
+        }
+        tracing::info!("removed the boot rules");
+    });
 }
 
 /// Resets the data path so that other nodes can no longer reach the data plane.
@@ -190,4 +208,32 @@ fn helper_command(args: &Args, binary: PathBuf) -> Vec<OsString> {
         LogFormat::Json => "json",
     };
     vec![binary.into(), crate::logging::directives(&args.log_level).into(), log_format.into()]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn removal_of_boot_rules_is_retried_until_it_succeeds() {
+        const FAILURES: u32 = 20;
+        let attempts = Arc::new(AtomicU32::new(0));
+        let counter = attempts.clone();
+        let remove = move || {
+            let has_failed = counter.fetch_add(1, Ordering::SeqCst) < FAILURES;
+            std::future::ready(if has_failed {
+                Err(NetError::Invalid("busy".into()))
+            } else {
+                Ok(())
+            })
+        };
+
+        remove_with_retries(remove).await;
+        assert_eq!(attempts.load(Ordering::SeqCst), 1);
+
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(attempts.load(Ordering::SeqCst), FAILURES + 1);
+    }
 }
