@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use swarm_api::id::Id;
 use swarm_api::{ApiClient, Node};
+use swarm_ca::Caller;
 use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 /// Time without a session after which a node rejects all API clients, because any of them may have
 /// been revoked. Long enough for an election or the restart of a sole manager.
@@ -60,6 +62,17 @@ impl SessionState {
         managers.any(|manager| manager.node_id == node_id.as_str())
     }
 
+    /// Returns the message of a request from a manager. Other callers are denied with "only managers
+    /// may `action`".
+    pub fn authorize_manager<T>(&self, request: Request<T>, action: &str) -> Result<T, Status> {
+        match request.extensions().get::<Caller>() {
+            Some(Caller::Node { node_id, .. }) if self.is_manager(Id::new(node_id)) => {
+                Ok(request.into_inner())
+            }
+            _ => Err(Status::permission_denied(format!("only managers may {action}"))),
+        }
+    }
+
     fn session_id(&self) -> Option<&str> {
         self.connection.as_ref().map(|connection| connection.session_id.as_str())
     }
@@ -101,9 +114,29 @@ pub async fn next_connection(
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::NodeRole;
+    use swarm_rpc::ManagerPeer;
     use tokio::time::sleep;
 
     use super::*;
+
+    #[test]
+    fn only_current_managers_are_authorized() {
+        let managers = vec![ManagerPeer { node_id: "m1".into(), ..ManagerPeer::default() }];
+        let message = Some(SessionMessage { managers, ..SessionMessage::default() });
+        let state = SessionState { message, ..SessionState::default() };
+        let call_as = |node_id: &str| {
+            let mut request = Request::new(());
+            let (node_id, cluster_id) = (node_id.to_owned(), String::new());
+            let caller = Caller::Node { node_id, role: NodeRole::Manager, cluster_id };
+            request.extensions_mut().insert(caller);
+            state.authorize_manager(request, "call")
+        };
+
+        call_as("m1").unwrap();
+        assert_eq!(call_as("demoted").unwrap_err().message(), "only managers may call");
+        state.authorize_manager(Request::new(()), "call").unwrap_err();
+    }
 
     #[tokio::test(start_paused = true)]
     async fn isolated_node_stops_accepting_clients() {

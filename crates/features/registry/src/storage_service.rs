@@ -6,10 +6,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use swarm_agent::session_state::SessionState;
-use swarm_api::id::Id;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
 use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
-use swarm_ca::Caller;
 use swarm_controller::clock::Clock;
 use swarm_engine::{ContainerState, Engine};
 use swarm_registry_storage::{Storage, StorageError};
@@ -48,16 +46,7 @@ pub fn server(
 impl RegistryStorageService {
     /// Returns the message of a request from a manager.
     fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let is_manager = match request.extensions().get::<Caller>() {
-            Some(Caller::Node { node_id, .. }) => {
-                self.session.borrow().is_manager(Id::new(node_id))
-            }
-            _ => false,
-        };
-        if !is_manager {
-            return Err(Status::permission_denied("only managers may access the registry storage"));
-        }
-        Ok(request.into_inner())
+        self.session.borrow().authorize_manager(request, "access the registry storage")
     }
 
     /// Returns the source and subpath of the mount in which a running task stores its images.

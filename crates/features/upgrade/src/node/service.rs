@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 use swarm_agent::session_state::SessionState;
 use swarm_api::NodeInstall;
-use swarm_api::id::Id;
-use swarm_ca::Caller;
 use swarm_disk::Level;
 use swarm_release::{Artifact, Manifest, ReleaseError, SignedManifest, Version};
 use swarm_rpc::node_upgrade_server::{NodeUpgrade, NodeUpgradeServer};
@@ -88,16 +86,7 @@ async fn blocking<T: Send + 'static>(
 impl NodeUpgradeService {
     /// Returns the message of a request from a manager.
     fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
-        let is_manager = match request.extensions().get::<Caller>() {
-            Some(Caller::Node { node_id, .. }) => {
-                self.session.borrow().is_manager(Id::new(node_id))
-            }
-            _ => false,
-        };
-        if !is_manager {
-            return Err(Status::permission_denied("only managers may upgrade a node"));
-        }
-        Ok(request.into_inner())
+        self.session.borrow().authorize_manager(request, "upgrade a node")
     }
 
     async fn lock(&self) -> Guard {
