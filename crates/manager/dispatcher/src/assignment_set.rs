@@ -19,8 +19,9 @@ use super::cache::Desired;
 use super::peer_list::{self, PeerList};
 use super::shared_item::{self, KnownDigests, SharedItem};
 
-/// Maximum encoded size of an incremental message in bytes, well below the default receive limit.
-const MAX_MESSAGE_BYTES: usize = 2 << 20;
+/// Maximum encoded size of the changes in an incremental message, in bytes. tonic's buffer for a
+/// stream never shrinks, so the leader retains a multiple of the largest message for every node.
+const MAX_MESSAGE_BYTES: usize = 32 << 10;
 
 /// State of one assignments stream.
 #[derive(Debug)]

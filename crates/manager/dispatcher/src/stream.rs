@@ -1,6 +1,9 @@
 //! The session and assignments streams. Each runs in a separate task that reads the latest view
 //! when a change affects the node, so a slow agent receives fewer messages and does not delay other
 //! agents.
+//!
+//! Only the functions that build messages read a view. If the streams held theirs while they wait,
+//! the leader would retain a different version of the cluster state for each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,13 +41,7 @@ pub(super) async fn stream_session(
 ) {
     let mut last_sent = None;
     loop {
-        let (view, managers) = {
-            let AssignmentCache { peers, .. } = &mut *shared.cache.lock().await;
-            let view = shared.store.view();
-            peers.advance(&view);
-            (view, peers.managers())
-        };
-        let Some(next) = session_message(&view, managers, &session) else {
+        let Some(next) = latest_session_message(&shared, &session).await else {
             shared.sessions.close(&session);
             let error = ApiError::NodeRemoved(session.node_id.to_string());
             return send_final_error(&sender, error.into());
@@ -52,7 +49,7 @@ pub(super) async fn stream_session(
 
         // The node starts its heartbeats when it has the first message.
         if last_sent.is_none() {
-            session.reset_deadline(heartbeat_timeout(&view));
+            session.reset_deadline(heartbeat_timeout(&shared.store.view()));
         }
 
         if last_sent.as_ref() != Some(&next) {
@@ -74,6 +71,17 @@ pub(super) async fn stream_session(
             () = sender.closed() => return handle_disconnect(&shared, &session).await,
         }
     }
+}
+
+/// Builds the session message. Returns `None` if the node has been removed.
+async fn latest_session_message(shared: &Shared, session: &Session) -> Option<SessionMessage> {
+    let (view, managers) = {
+        let AssignmentCache { peers, .. } = &mut *shared.cache.lock().await;
+        let view = shared.store.view();
+        peers.advance(&view);
+        (view, peers.managers())
+    };
+    session_message(&view, managers, session)
 }
 
 /// Outcome of sending a message.
@@ -109,9 +117,10 @@ fn send_final_error<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status)
 /// one heartbeat period, and down only after its session deadline.
 async fn handle_disconnect(shared: &Shared, session: &Session) {
     session.mark_disconnected(RESTART_GRACE);
+    let period = heartbeat_period(&shared.store.view());
     tokio::select! {
         () = session.closed.cancelled() => return,
-        () = tokio::time::sleep(heartbeat_period(&shared.store.view())) => {}
+        () = tokio::time::sleep(period) => {}
     }
 
     let node_ids = [session.node_id.clone()];

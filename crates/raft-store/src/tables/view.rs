@@ -1,4 +1,7 @@
-//! Immutable, consistent view of the store that is cheap to retain and clone.
+//! Immutable, consistent view of the store that is cheap to clone.
+//!
+//! A view keeps alive every object and index page that has been replaced since. A task that exists
+//! once per node or client must therefore not hold one while it waits for an event.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -77,6 +80,11 @@ impl View {
     /// Returns whether one view is a clone of the other.
     pub fn ptr_eq(&self, other: &View) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Returns the number of clones of this view, including itself. Tests use it to detect leaks.
+    pub fn strong_count(&self) -> usize {
+        Arc::strong_count(&self.0)
     }
 
     /// Returns the object with this ID, unless it is pending deletion.

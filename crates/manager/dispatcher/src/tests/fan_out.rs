@@ -179,6 +179,23 @@ fn split_update_sends_policies_before_endpoints_and_tasks_last() {
     assert_eq!(order, "policy endpoint task ");
 }
 
+#[test]
+fn large_update_is_sent_in_small_messages() {
+    let mut desired = crate::cache::Desired::default();
+    for number in 0..500 {
+        let service_id = format!("{number:01000}");
+        let key = AssignmentKey::NetworkPolicy(IdBuf::new(&service_id));
+        let policy = swarm_api::NetworkPolicyAssignment { service_id, ..Default::default() };
+        desired.own.insert(key, to_assignment(Item::NetworkPolicy(policy)));
+    }
+
+    let mut set = AssignmentSet::new(0, Id::new("a"));
+    let messages = set.incremental_messages(&Scope::all(), desired, &mut Default::default());
+
+    assert!(messages.iter().all(|message| message.encoded_len() < 40_000));
+    assert_eq!(messages.iter().map(|message| message.changes.len()).sum::<usize>(), 500);
+}
+
 #[tokio::test(start_paused = true)]
 async fn burst_of_changes_for_many_nodes_is_sent_in_few_rounds() {
     let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();

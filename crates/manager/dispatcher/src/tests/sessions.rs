@@ -49,6 +49,25 @@ async fn registration_returns_cluster_information() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn idle_streams_retain_no_view() {
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+    let mut agent = leader.open_session("a").await;
+    let mut assignments = leader.assignments(&agent).await;
+    assignments.next().await.unwrap().unwrap();
+
+    world.set_node_label("a", "zone", "1");
+    agent.messages.next().await.unwrap().unwrap();
+    sleep_secs(0.1).await;
+    let old_view = world.store.view();
+
+    // This change wakes neither stream.
+    world.create(swarm_api::Config { id: "unrelated".into(), ..Default::default() });
+    sleep_secs(0.1).await;
+    assert_eq!(old_view.strong_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn registration_waits_for_a_permit_and_releases_it() {
     let world = World::new(&["a"]);
     let leader = start_dispatcher(&world.store);
