@@ -56,9 +56,11 @@ fn assert_fails(windows: &Windows, line: &str, expected: &str) {
 }
 
 fn host_commands_are_rejected(windows: &Windows) {
-    let help = windows.ctl("--help").ok();
-    assert!(help.contains("stack deploy") && !help.contains("Development Commands"), "{help}");
+    let help = windows.ctl("lab --help").ok();
+    assert!(help.contains("down") && !help.contains("partition"), "{help}");
 
+    assert_fails(windows, "lab up", "requires Linux: use --driver docker");
+    assert_fails(windows, "lab up --driver docker", "command \"docker\" not found");
     assert_fails(windows, "init", "Unix sockets are not supported on Windows");
     assert_fails(windows, "cluster recover --from a --advertise-addr b", "on a Linux host");
 }

@@ -30,7 +30,6 @@ use crate::commands::context::ContextCommand;
 use crate::commands::events::EventsFlags;
 use crate::commands::image::{ImageCommand, ImageShortcut};
 use crate::commands::inspect_any::InspectFlags;
-#[cfg(target_os = "linux")]
 use crate::commands::lab::LabCommand;
 use crate::commands::man_pages::ManualFlags;
 use crate::commands::manifest::ManifestCommand;
@@ -152,7 +151,6 @@ enum Command {
     /// Remove the stored credentials for a registry
     Logout(LogoutFlags),
     /// Manage a local multi-node test cluster
-    #[cfg(target_os = "linux")]
     #[command(subcommand)]
     Lab(LabCommand),
     /// Show the client and daemon version information
@@ -231,7 +229,6 @@ fn with_bool_value(arg: Arg) -> Arg {
 pub async fn run(cli: Cli) -> Result<()> {
     let target = &cli.target;
     match cli.command {
-        #[cfg(target_os = "linux")]
         Command::Lab(command) => command.run().await,
         Command::Stack(StackCommand::Config(flags)) => flags.run().await,
         #[cfg(target_os = "linux")]
@@ -280,9 +277,8 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Notification(command) => command.run(client).await,
         Command::Login(flags) => flags.run(client).await,
         // Handled in `run`, because these commands do not always require a daemon.
-        #[cfg(target_os = "linux")]
-        Command::Lab(_) => Ok(()),
-        Command::Logout(_)
+        Command::Lab(_)
+        | Command::Logout(_)
         | Command::Version(_)
         | Command::Cluster(_)
         | Command::ClusterGroup(_)

@@ -15,7 +15,6 @@ mod data_object;
 pub mod events;
 pub mod image;
 pub mod inspect_any;
-#[cfg(target_os = "linux")]
 pub mod lab;
 pub mod man_pages;
 pub mod manifest;

@@ -15,7 +15,7 @@
 //! without topologies and faults. The private modules are:
 //!
 //! - `docker`: that driver. It uses only `error`, `progress`, `record`, `site`, `status` and
-//!   `subnet`, none of which needs Linux.
+//!   `subnet`. The other modules are compiled only for Linux.
 //! - `status`: the state of a host.
 //! - `layout`: paths and names of lab resources (no I/O).
 //! - `record`: persistent lab configuration.
@@ -28,34 +28,56 @@
 //! - `removal`: teardown of a lab in any state.
 //! - `cgroup`, `mounts`, `process`, `lock`, `tool`: operating system helpers.
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(target_os = "linux"),
+    expect(dead_code, reason = "only the namespace driver uses parts of the shared modules")
+)]
 
+#[cfg(target_os = "linux")]
 mod cgroup;
+#[cfg(target_os = "linux")]
 mod daemon;
 mod docker;
 mod error;
+#[cfg(target_os = "linux")]
 mod fault;
+#[cfg(target_os = "linux")]
 mod host;
+#[cfg(target_os = "linux")]
 mod lab;
+#[cfg(target_os = "linux")]
 mod labs;
+#[cfg(target_os = "linux")]
 mod layout;
+#[cfg(target_os = "linux")]
 mod lock;
+#[cfg(target_os = "linux")]
 mod mounts;
+#[cfg(target_os = "linux")]
 mod network;
+#[cfg(target_os = "linux")]
 mod process;
 mod progress;
 mod record;
+#[cfg(target_os = "linux")]
 mod removal;
 mod site;
 mod status;
 mod subnet;
+#[cfg(target_os = "linux")]
 mod tool;
 
 pub use docker::{DockerLab, DockerLabs, DockerOptions, PublishedPort};
 pub use error::LabError;
+#[cfg(target_os = "linux")]
 pub use fault::delay::delay_packets;
+#[cfg(target_os = "linux")]
 pub use fault::{Fault, FaultKind, Protocol};
+#[cfg(target_os = "linux")]
 pub use lab::Lab;
+#[cfg(target_os = "linux")]
 pub use labs::{LabOptions, Labs, ROOT_ENV_VAR};
+#[cfg(target_os = "linux")]
 pub use lock::LockGuard;
 pub use progress::{ProgressCallback, ProgressEvent};
 pub use record::{HostRecord, Role};

@@ -63,15 +63,8 @@ fn root_help_template(root: &Command) -> StyledStr {
 
     text += &common_commands(root);
     for (heading, names) in GROUPS {
-        let commands: Vec<_> =
-            names.split(' ').filter_map(|name| root.find_subcommand(name)).collect();
-        // Some commands exist only on Linux.
-        if commands.is_empty() {
-            continue;
-        }
-
         text += &format!("{header}{heading}:{header:#}\n");
-        for command in commands {
+        for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
             let name = command.get_name();
             let about = summary(command);
             text += &format!("  {literal}{name:width$}{literal:#}  {about}\n");

@@ -7,16 +7,16 @@ mod down;
 mod driver;
 mod env;
 mod exec;
-mod fault;
 mod logs;
 mod ls;
-mod network;
+#[cfg_attr(not(target_os = "linux"), path = "lab/namespace/unsupported.rs")]
+mod namespace;
 mod power;
 mod up;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_lab::{Lab, ProgressEvent};
+use swarm_lab::ProgressEvent;
 use tokio::task::spawn_blocking;
 
 use crate::output;
@@ -43,22 +43,9 @@ pub enum LabCommand {
     Stop(power::StopFlags),
     /// Start swarmd on hosts
     Start(power::StartFlags),
-    /// Disconnect hosts from the network
-    Cut(network::CutFlags),
-    /// Heal faults and reconnect hosts to the network
-    Heal(network::HealFlags),
-    /// Partition the network into isolated groups of hosts
-    Partition(network::PartitionFlags),
-    /// Change the address of a host while its daemon runs
-    Renumber(network::RenumberFlags),
-    /// Inject a fault, which lasts until 'lab heal'
-    #[command(after_help = fault::catalog())]
-    Fault(fault::FaultFlags),
-    /// Save the disks of hosts for the revert-disk fault
-    Snapshot(fault::SnapshotFlags),
-    /// Delay packets for the delay fault
-    #[command(hide = true)]
-    DelayPackets(fault::DelayFlags),
+    #[cfg(target_os = "linux")]
+    #[command(flatten)]
+    Namespace(namespace::NamespaceCommand),
     /// Remove a lab and all its resources
     Down(down::DownFlags),
 }
@@ -75,13 +62,8 @@ impl LabCommand {
             Self::Kill(flags) => flags.run().await,
             Self::Stop(flags) => flags.run().await,
             Self::Start(flags) => flags.run().await,
-            Self::Cut(flags) => flags.run().await,
-            Self::Heal(flags) => flags.run().await,
-            Self::Partition(flags) => flags.run().await,
-            Self::Renumber(flags) => flags.run().await,
-            Self::Fault(flags) => flags.run().await,
-            Self::Snapshot(flags) => flags.run().await,
-            Self::DelayPackets(flags) => flags.run().await,
+            #[cfg(target_os = "linux")]
+            Self::Namespace(command) => command.run().await,
             Self::Down(flags) => flags.run().await,
         }
     }
@@ -99,25 +81,9 @@ impl NameFlag {
     /// Opens the lab and runs `f` on a blocking thread.
     async fn with_any_lab<T: Send + 'static>(
         self,
-        f: impl FnOnce(AnyLab) -> Result<T> + Send + 'static,
+        f: impl FnOnce(&dyn AnyLab) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        spawn_blocking(move || f(AnyLab::open(&self.name)?)).await?
-    }
-
-    /// Like [`Self::with_any_lab`], for the commands that only the namespace driver has.
-    async fn with_lab<T: Send + 'static>(
-        self,
-        f: impl FnOnce(&mut Lab) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        self.with_any_lab(|lab| match lab {
-            AnyLab::Namespace(mut lab) => f(&mut lab),
-            AnyLab::Docker(lab) => bail!(
-                "lab {:?} runs in Docker, but this command requires a lab that root has created \
-                 with --driver namespace",
-                lab.options().name
-            ),
-        })
-        .await
+        spawn_blocking(move || f(&*driver::open(&self.name)?)).await?
     }
 }
 

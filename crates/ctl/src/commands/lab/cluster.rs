@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures::future::try_join_all;
 use swarm_api::{Cluster, Node, NodeRole, NodeState, Reachability};
 use swarm_client::{Client, call};
@@ -45,6 +45,12 @@ impl Member {
         let result = self.client.node().info(InfoRequest {}).await;
         into_local_response(result).with_context(|| self.name.clone())
     }
+}
+
+/// Fails unless a lab with this number of managers can form a cluster.
+pub fn check_managers(managers: u8) -> Result<()> {
+    ensure!(managers > 0, "--managers must be at least 1 to form a cluster");
+    Ok(())
 }
 
 /// Creates the cluster or adds missing members, and waits until all are ready. Returns a connection

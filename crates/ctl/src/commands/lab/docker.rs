@@ -1,9 +1,9 @@
-//! `swarmctl lab up --driver docker`.
+//! The Docker driver.
 //!
 //! A daemon accepts `init` and `join` only on its control socket, so the cluster is formed through
 //! `docker exec`. The user's commands then connect to a published port, as an admin client.
 
-use std::io;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use swarm_client::config::context::TlsFiles;
 use swarm_client::config::private_file::StagingDir;
 use swarm_client::dial::Endpoints;
 use swarm_client::{Client, call};
-use swarm_lab::{DockerLab, DockerLabs, DockerOptions, Role};
+use swarm_lab::{DockerLab, DockerLabs, DockerOptions, HostStatus, LabError, Role};
 use swarm_rpc::{CreateApiClientRequest, GetClusterRequest};
 use tokio::io::{AsyncRead, AsyncWrite, join};
 use tokio::process::Command;
@@ -24,7 +24,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{self, Member};
+use super::driver::{AnyLab, Variables};
 use super::print_step;
+use crate::output;
 
 /// Timeout for a daemon to respond. Docker Desktop's virtual machine can be slow.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(60);
@@ -162,4 +164,44 @@ async fn call_api(url: &str, files: &TlsFiles) -> Result<()> {
     let client = endpoints.open().await?;
     call!(client, get_cluster, GetClusterRequest {})?;
     Ok(())
+}
+
+impl AnyLab for DockerLab {
+    fn status(&self) -> Result<Vec<HostStatus>, LabError> {
+        Self::status(self)
+    }
+
+    fn start(&self, host: &str) -> Result<(), LabError> {
+        Self::start(self, host)
+    }
+
+    fn wait_ready(&self, host: &str, timeout: Duration) -> Result<(), LabError> {
+        Self::wait_ready(self, host, timeout)
+    }
+
+    fn stop(&self, host: &str) -> Result<(), LabError> {
+        Self::stop(self, host)
+    }
+
+    fn kill(&self, host: &str) -> Result<(), LabError> {
+        Self::kill(self, host)
+    }
+
+    fn command(&self, host: &str, executable: &str) -> Result<std::process::Command, LabError> {
+        let tty = io::stdin().is_terminal() && output::stdout_is_terminal();
+        Self::command(self, host, executable, tty)
+    }
+
+    fn log(&self, host: &str) -> Result<Vec<u8>> {
+        Ok(Self::log(self, host)?)
+    }
+
+    /// Omits `DOCKER_HOST`, so that `docker` keeps using the engine that runs the lab, where the next
+    /// lab belongs too.
+    fn variables(&self, host: &str) -> Result<Variables, LabError> {
+        Ok([
+            ("SWARM_HOST", format!("tcp://{}", self.api_address(host)?)),
+            ("SWARM_CERT_PATH", self.cert_dir().display().to_string()),
+        ])
+    }
 }

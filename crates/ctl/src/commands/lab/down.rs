@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_lab::{DockerLabs, Labs};
+use swarm_lab::DockerLabs;
 use tokio::task::spawn_blocking;
 
 use super::driver::Driver;
-use super::{NameFlag, print_step};
+use super::{NameFlag, namespace, print_step};
 
 #[derive(Args, Debug)]
 pub struct DownFlags {
@@ -23,7 +23,7 @@ impl DownFlags {
         let name = self.lab.name;
         let removal =
             spawn_blocking(move || match self.driver.unwrap_or_else(|| Driver::of(&name)) {
-                Driver::Namespace => Labs::default().remove(&name, &print_step),
+                Driver::Namespace => namespace::remove(&name),
                 Driver::Docker => DockerLabs::for_user()?.remove(&name, &print_step),
             });
         Ok(removal.await??)

@@ -1,9 +1,8 @@
 //! `swarmctl lab exec`.
 
-use std::os::unix::process::ExitStatusExt;
-
 use anyhow::{Context, Result};
 use clap::Args;
+use swarm_platform::process::exit_signal;
 
 use super::NameFlag;
 use crate::error::SilentExit;
@@ -38,7 +37,7 @@ impl ExecFlags {
             })
             .await?;
 
-        let signal_code = status.signal().map(|signal| SIGNAL_EXIT_BASE + signal);
+        let signal_code = exit_signal(status).map(|signal| SIGNAL_EXIT_BASE + signal);
         match status.code().or(signal_code).unwrap_or(1) {
             0 => Ok(()),
             code => Err(SilentExit(u8::try_from(code).unwrap_or(1)).into()),

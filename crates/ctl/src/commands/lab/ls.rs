@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_lab::{HostState, HostStatus, Role};
 use tokio::task::spawn_blocking;
 
-use super::driver::AnyLab;
+use super::driver;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
@@ -40,12 +40,12 @@ impl LsFlags {
 fn host_rows(selected_lab: Option<String>) -> Result<Vec<Record>> {
     let names = match selected_lab {
         Some(name) => vec![name],
-        None => AnyLab::list()?,
+        None => driver::list()?,
     };
 
     let mut rows = Vec::new();
     for name in &names {
-        match AnyLab::open(name).and_then(|lab| lab.status()) {
+        match driver::open(name).and_then(|lab| lab.status()) {
             Ok(hosts) => rows.extend(hosts.iter().map(|host| row(name, host))),
             // A broken lab must not prevent listing the remaining labs.
             Err(error) if names.len() > 1 => output::diagnostic(format_args!("{name}: {error}")),

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_lab::Fault;
 use tokio::task::spawn_blocking;
 
-use super::NameFlag;
+use crate::commands::lab::NameFlag;
 use crate::output;
 
 #[derive(Args, Debug)]

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::NameFlag;
+use crate::commands::lab::NameFlag;
 use crate::output;
 
 #[derive(Args, Debug)]
