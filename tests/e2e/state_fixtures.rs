@@ -93,6 +93,7 @@ fn count_objects(view: &View, kind: Kind) -> usize {
         Kind::Volume => view.count::<Volume>(),
         Kind::NotificationTarget => view.count::<NotificationTarget>(),
         Kind::Certificate => view.count::<Certificate>(),
+        Kind::StackMigration => view.count::<swarm_api::StackMigration>(),
     }
 }
 

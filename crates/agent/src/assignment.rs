@@ -13,7 +13,8 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     AssignmentPatch, Config, EndpointAssignment, FloatingAssignment, Network, NetworkAssignment,
     NetworkNodesAssignment, NetworkPolicyAssignment, Node, NodeAddress, PeerAssignment,
-    RegistryAuth, Secret, Service, Task, Volume, VolumeAssignment,
+    PortHandover, PortHandoverAssignment, RegistryAuth, Secret, Service, Task, Volume,
+    VolumeAssignment,
 };
 use swarm_http_proxy::protocol::update::ConfigItems;
 use swarm_rpc::AssignmentsMessage;
@@ -79,6 +80,8 @@ pub struct Assignments {
     pub http: ConfigItems,
     /// The cluster's floating addresses, if it has any.
     pub floating: Option<FloatingAssignment>,
+    /// The services whose ports Docker publishes too.
+    pub port_handovers: PortHandoverAssignment,
 }
 
 impl Assignments {
@@ -203,6 +206,7 @@ impl Assignments {
                 self.http.challenges.insert(challenge.id.clone(), challenge.into());
             }
             Item::Floating(floating) => self.floating = Some(floating),
+            Item::PortHandovers(handovers) => self.port_handovers = handovers,
             Item::Tunnel(tunnel) => {
                 self.tunnel_secrets = tunnel
                     .secrets
@@ -238,6 +242,7 @@ impl Assignments {
             Item::Certificate(certificate) => drop(self.http.certificates.remove(&certificate.id)),
             Item::Challenge(challenge) => drop(self.http.challenges.remove(&challenge.id)),
             Item::Floating(_) => self.floating = None,
+            Item::PortHandovers(_) => self.port_handovers.handovers.clear(),
             Item::Tunnel(_) => self.tunnel_secrets.clear(),
         }
     }
@@ -253,6 +258,12 @@ impl Assignments {
         let settings = self.http.settings.as_ref()?;
         // The managers have validated that the ports fit in 16 bits, so the fallback is unused.
         Some(settings.ports().map(|port| port.try_into().unwrap_or(u16::MAX)))
+    }
+
+    /// Returns the handover of the service with this name. An unknown state counts as withheld.
+    pub fn port_handover(&self, service: &str) -> Option<PortHandover> {
+        let state = *self.port_handovers.handovers.get(service)?;
+        Some(PortHandover::try_from(state).unwrap_or(PortHandover::Withheld))
     }
 
     /// Returns the nodes on a network, ordered by ID.

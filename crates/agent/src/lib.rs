@@ -47,3 +47,7 @@ pub use local_state::LocalState;
 pub use peer_service::PeerService;
 pub use tasks::container::DockerSockets;
 pub use tasks::status_queue::StatusChange;
+
+/// Label of the containers of tasks that a stack policy restricts. Operators control their other
+/// labels, but cannot remove this one.
+pub const RESTRICTED_LABEL: &str = "com.docker.swarm.task.restricted";

@@ -22,6 +22,7 @@ pub mod listeners;
 mod paths;
 pub mod plan;
 pub(crate) mod policy;
+mod port_handover;
 mod refcount;
 mod repair;
 pub(crate) mod requests;
@@ -38,7 +39,8 @@ use ipnet::Ipv4Net;
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    DnsConfig, Network, NetworkAssignment, NetworkPolicyAssignment, Node, Service, Task, TunnelKey,
+    DnsConfig, Network, NetworkAssignment, NetworkPolicyAssignment, Node, PortHandover, Service,
+    Task, TunnelKey,
 };
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
@@ -115,6 +117,10 @@ struct Shared {
     in_flight: watch::Sender<InFlight>,
     /// The network policies that the data plane has received.
     policies: watch::Sender<ById<Service, NetworkPolicyAssignment>>,
+    /// The handovers that new host ports get, by service name.
+    host_port_handovers: watch::Sender<BTreeMap<String, PortHandover>>,
+    /// See [`Networks::applied_port_handovers`].
+    applied_handovers: Mutex<BTreeMap<String, PortHandover>>,
     /// This node's public keys for encrypted networks.
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
@@ -231,6 +237,8 @@ impl Networks {
             applied: watch::Sender::default(),
             in_flight: watch::Sender::default(),
             policies: watch::Sender::default(),
+            host_port_handovers: watch::Sender::default(),
+            applied_handovers: Mutex::default(),
             tunnel_keys: watch::Sender::default(),
             host_network: watch::Sender::default(),
             paths: watch::Sender::default(),
@@ -434,6 +442,12 @@ impl Networks {
             tracing::warn!(%error, "failed to apply network policies");
         }
 
+        let handed_over = self.apply_host_port_handovers(assignments).await;
+        if let Err(error) = &handed_over {
+            is_complete = false;
+            tracing::warn!(%error, "failed to hand over host ports");
+        }
+
         for network in assignments.networks.values().filter(|n| changes.includes(n.id())) {
             let outcome = self.apply_network(assignments, network, last_applied).await;
             is_complete &= outcome.is_ok();
@@ -451,11 +465,15 @@ impl Networks {
             self.shared.ref_counts.set_result(network.id(), outcome.map_err(Arc::new));
         }
 
-        if let Err(error) = self.shared.net.set_ingress(ingress_ports).await {
+        let published = self.shared.net.set_ingress(ingress_ports).await;
+        if let Err(error) = &published {
             is_complete = false;
             tracing::warn!(%error, "failed to apply published ports");
         }
         self.sandboxes().update_relays().await;
+        if handed_over.is_ok() && published.is_ok() {
+            self.report_port_handovers(assignments);
+        }
         self.configure_floating_addresses(assignments);
         self.shared.vxlan_targets.send_replace(vxlan_paths::targets(last_applied.tables.values()));
 

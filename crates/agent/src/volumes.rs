@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::binding::{Waiting, required_copies};
 use self::context::Context;
 pub use self::context::VolumesConfig;
+pub use self::operation::min_free_bytes;
 use self::reconciler::Reconciler;
 pub use self::service::VolumeDataService;
 use crate::session_state::SessionState;

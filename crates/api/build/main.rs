@@ -46,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "HttpBasicAuth",
                 "CertificateAssignment",
                 "ChallengeAssignment",
+                "MigratedService",
             ]
             .map(|m| format!(".swarm.v1.{m}")),
         )

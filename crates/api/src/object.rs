@@ -10,7 +10,8 @@ mod task;
 
 use crate::generated::{
     Annotations, AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node,
-    NotificationTarget, Object, Secret, Service, Stack, StackManifest, Task, Volume, object,
+    NotificationTarget, Object, Secret, Service, Stack, StackManifest, StackMigration, Task,
+    Volume, object,
 };
 use crate::id::Id;
 
@@ -155,6 +156,9 @@ impl_stored!(
     |target| target.annotations.as_ref()
 );
 impl_stored!(Certificate, Certificate, "certificate", Certificate, |c| c.annotations.as_ref());
+impl_stored!(StackMigration, StackMigration, "stack migration", StackMigration, |m| m
+    .annotations
+    .as_ref());
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

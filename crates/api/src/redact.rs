@@ -6,8 +6,8 @@ use std::fmt::{Debug, Formatter, Result};
 use crate::generated::{
     AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
     ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
-    IssuedCertificate, JoinTokens, LogExport, RegistryAuth, RegistryState, RootCa, RootRotation,
-    SecretAssignment, SecretSpec, TunnelSecret, WebhookEndpoint,
+    IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth, RegistryState, RootCa,
+    RootRotation, SecretAssignment, SecretSpec, TunnelSecret, WebhookEndpoint,
 };
 
 /// Replaces a value that may contain credentials in a response.
@@ -139,5 +139,6 @@ impl_opaque_debug!(
     ChallengeAssignment,
     AcmeOrder,
     CertificateKeys,
-    IssuedCertificate
+    IssuedCertificate,
+    MigratedService
 );

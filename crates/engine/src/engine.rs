@@ -381,6 +381,11 @@ impl Engine {
         self.inner.containers.lock()
     }
 
+    /// Returns the path of the installed `swarmd-shim`.
+    pub fn shim_path(&self) -> &std::path::Path {
+        &self.inner.config.shim_path
+    }
+
     /// Returns the binary for new shims. The first call performs blocking I/O.
     fn shim_binary(&self) -> Result<Arc<ShimBinary>, EngineError> {
         let mut cached = self.inner.shim_binary.lock();

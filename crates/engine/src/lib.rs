@@ -41,7 +41,7 @@ pub use state::{CheckResult, Container, ContainerState, HealthLog, HealthState, 
 pub use swarm_shim::exit::ExitStatus;
 pub use swarm_shim::path::clean_path;
 pub use swarm_shim::restricted_paths::RestrictedPaths;
-pub use swarm_shim::{cgroup, mount_flags, plan, profile, ulimit, wire};
+pub use swarm_shim::{cgroup, mount_flags, placeholder, plan, profile, ulimit, wire};
 pub use wire::{
     Command, FileAction, FileInfo, LifecycleHook, StreamOptions, TerminalSize, UnpackOptions,
 };

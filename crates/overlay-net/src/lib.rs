@@ -20,6 +20,7 @@
 //! - `policy`: the rules that enforce network policies; [`boot`]: the rules before the daemon starts.
 //! - `port_owner`: the owners of the node's ports.
 //! - [`floating`]: addresses that move between the nodes of a LAN.
+//! - [`gateway_link`]: the path between the containers of two clusters during a migration.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
@@ -32,6 +33,7 @@ mod change;
 mod error;
 mod firewall;
 pub mod floating;
+pub mod gateway_link;
 mod id_layout;
 pub mod kernel;
 mod lan;
@@ -71,9 +73,9 @@ pub use node::{
     DueRepairs, NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes,
 };
 pub use node::{FlowMonitor, RemoteParties};
-pub use node::{PeerClaim, PortConflict, PortReport, RelayedPort};
+pub use node::{PeerClaim, PortConflict, PortReport, RelayedPort, find_port_holder};
 pub use policy::table::{Member, NodeServices, Policies, PolicyTable, PortClients, ServiceTasks};
-pub use port_owner::{PortClaim, PortHolder, PortOwner};
+pub use port_owner::{PortClaim, PortHandover, PortHolder, PortOwner};
 pub use port_range::PortRange;
 pub use probe::{PathReport, ProbeReport};
 pub use swarm_wireguard::key::PublicKey;

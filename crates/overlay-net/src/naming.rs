@@ -63,6 +63,14 @@ pub(crate) fn node_mac(node_address: Ipv4Addr) -> Mac {
     [0x02, 0x53, a, b, c, d]
 }
 
+/// Returns the MAC address of a gateway's link to a placeholder, by which a later daemon finds it.
+pub(crate) fn gateway_link_mac(placeholder: &str) -> Mac {
+    let mut hasher = FnvHasher::default();
+    hasher.write(placeholder.as_bytes());
+    let [_, _, _, a, b, c, d, e] = hasher.finish().to_be_bytes();
+    [0x06, a, b, c, d, e]
+}
+
 /// Returns a hash of 12 hex digits, which must remain stable across versions.
 fn short_hash(parts: &[&str]) -> String {
     let mut hasher = FnvHasher::default();

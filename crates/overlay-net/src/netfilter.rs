@@ -24,5 +24,7 @@ mod uapi;
 pub(crate) const TABLE: &str = "swarmd";
 /// Name of the table that filters packets from the boot of the host until [`TABLE`] exists.
 pub(crate) const BOOT_TABLE: &str = "swarmd-boot";
+/// Name of the table at both ends of a [`crate::gateway_link`].
+const GATEWAY_LINK_TABLE: &str = "swarmd-gateway-link";
 /// Name of the table that filters packets while [`TABLE`] is replaced.
 const TEMPORARY_TABLE: &str = "swarmd-temporary";

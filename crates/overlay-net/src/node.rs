@@ -8,6 +8,7 @@
 //! - `host_ports`: host ports that forward to a single container; `port_allocator`: their
 //!   selection.
 //! - `ingress_ports`: the ports of the routing mesh; `ingress_claim`: whether one is served.
+//! - `port_handover`: ports that another program publishes too.
 //! - `listeners`: the ports of other programs; `relays`: ports on IPv6 addresses.
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `policy`: network policies.
@@ -35,6 +36,7 @@ mod namespace;
 mod peer_claims;
 mod policy;
 mod port_allocator;
+mod port_handover;
 mod port_reservation;
 mod relays;
 mod repair;
@@ -58,6 +60,7 @@ pub use self::host::read_host_routes;
 use self::ingress_claim::IngressClaim;
 pub use self::ingress_ports::{PortConflict, PortReport};
 use self::listeners::SocketHolders;
+pub use self::listeners::find_port_holder;
 use self::namespace::{NamespaceFactory, ReservedIds};
 pub use self::peer_claims::PeerClaim;
 use self::peer_claims::PeerClaims;
@@ -80,7 +83,7 @@ use crate::network::underlay::Underlay;
 use crate::network::{
     Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
 };
-use crate::port_owner::PortClaim;
+use crate::port_owner::{PortClaim, PortHandover};
 use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
 use crate::rules::host::HostRules;
 use crate::table::{ApplyResult, Attachment, IngressPort, NetworkTable, require_ipv4, validate_id};
@@ -154,6 +157,8 @@ struct State {
     /// The requested ports of the routing mesh, including those that wait for an earlier owner.
     ingress_ports: Vec<IngressPort>,
     ingress_claims: BTreeMap<PortClaim, IngressClaim>,
+    /// The handovers of the tasks' host ports by service name, or `None` until they are received.
+    host_port_handovers: Option<BTreeMap<String, PortHandover>>,
     /// The published IPv6 ports that a later owner has bound.
     occupied_relays: BTreeSet<PortClaim>,
     /// Data-path addresses of the other nodes, or `None` until the node list is received.

@@ -44,6 +44,17 @@ pub enum PortHolder {
     Sandbox(String),
 }
 
+/// The treatment of a port that another program, such as Docker, publishes too. No socket is bound
+/// in either state, so that the program can bind the port at any time. Established TCP connections
+/// are unaffected by a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum PortHandover {
+    /// The other program receives the new connections.
+    Withheld,
+    /// The service receives them, except on IPv6, which needs a socket.
+    Overriding,
+}
+
 /// Port owners, indexed by protocol and number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PortOwners(HashMap<(Protocol, u16), Vec<PortOwner>>);
@@ -87,6 +98,13 @@ impl fmt::Display for PortClaim {
         } else {
             write!(f, "{}:{}/{}", self.addresses, self.port, self.protocol)
         }
+    }
+}
+
+impl PortHandover {
+    /// Returns whether `claim` receives new connections in this state.
+    pub(crate) fn serves(self, claim: PortClaim) -> bool {
+        self == Self::Overriding && !claim.is_ipv6()
     }
 }
 

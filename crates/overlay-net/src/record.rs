@@ -31,7 +31,7 @@ use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
 use crate::node::PeerClaim;
 use crate::policy::table::{Member, NodeServices, Policies};
-use crate::port_owner::PortOwner;
+use crate::port_owner::{PortHandover, PortOwner};
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
 
@@ -82,6 +82,9 @@ pub(crate) struct SandboxRecord {
     /// Interface names by position. A link without an entry is named after its position.
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
+    /// The handover that is in force for `ports`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<PortHandover>,
     /// First host ID of the range that is reserved for the container's user namespace, if it has
     /// one. The host user with this ID owns the namespace.
     pub ids: Option<u32>,

@@ -14,6 +14,7 @@ use crate::error::{NetError, Result};
 use crate::id_layout::IdMappings;
 use crate::lan::LanOptions;
 use crate::link_options::{InterfaceOptions, UplinkOptions};
+use crate::port_owner::PortHandover;
 
 /// Maximum VXLAN network identifier.
 const MAX_VNI: u32 = (1 << 24) - 1;
@@ -255,6 +256,9 @@ pub struct IngressPort {
     /// The subnets that may connect, or `None` if all may.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clients: Option<Vec<IpNet>>,
+    /// Set while another program publishes the port too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<PortHandover>,
 }
 
 /// Transport protocol of a port.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use swarm_api::id::Id;
-use swarm_api::{EndpointAssignment, Node, PortConfig, Protocol};
+use swarm_api::{EndpointAssignment, Node, PortConfig, PortHandover, Protocol};
 use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -107,6 +107,10 @@ fn expected_open_ports(
 
     let mut open = Vec::new();
     for endpoint in assignments.endpoints.values() {
+        if assignments.port_handover(&endpoint.service_name) == Some(PortHandover::Withheld) {
+            continue;
+        }
+
         let ports = endpoint.ports.iter().filter(|port| port.protocol() == Protocol::Tcp);
         for port in ports.filter(|port| policy::is_open_to_all(assignments, endpoint, port)) {
             if let Some(address) = local_address_for(port, local_address)

@@ -201,6 +201,18 @@ impl Fetcher {
         Ok(format!("{reference}@{}", image.digest))
     }
 
+    /// Fetches an image that an admin has selected for no task yet, unless it is present. Other
+    /// nodes supply it only if this one is a manager.
+    pub async fn ensure_for_admin(
+        &self,
+        reference: &str,
+        progress: &watch::Sender<String>,
+    ) -> Result<(), FetchError> {
+        let request = ImageRequest { reference, task_id: None, restriction: None };
+        let auth = None;
+        self.get_or_fetch(&request, auth, progress).await.map(drop)
+    }
+
     /// Pulls the current image of a tag. Uses the local image if that fails, so that tasks restart
     /// during a registry outage.
     async fn refresh(

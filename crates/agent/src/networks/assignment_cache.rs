@@ -183,6 +183,9 @@ fn diff_assignments(old: &Assignments, new: &Assignments) -> Vec<AssignmentChang
         let action = if new.floating.is_some() { Action::Update } else { Action::Remove };
         changes.push(change(action, Item::Floating(new.floating.clone().unwrap_or_default())));
     }
+    if old.port_handovers != new.port_handovers {
+        changes.push(change(Action::Update, Item::PortHandovers(new.port_handovers.clone())));
+    }
     changes
 }
 

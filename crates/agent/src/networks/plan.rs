@@ -201,8 +201,11 @@ pub fn ingress_ports(assignments: &Assignments, policies: &Policies) -> Vec<Ingr
     for endpoint in assignments.endpoints.values().filter(|endpoint| !endpoint.ports.is_empty()) {
         let Ok(vip) = endpoint.virtual_ip.parse() else { continue };
         let policy = policies.get(&endpoint.service_id).map(|policy| policy.as_ref());
+        let service = &endpoint.service_name;
+        let handover = assignments.port_handover(service).map(super::port_handover::to_net);
         for port in &endpoint.ports {
-            ports.extend(ingress_port(port, vip, &endpoint.service_name, policy));
+            let port = ingress_port(port, vip, service, policy);
+            ports.extend(port.map(|port| IngressPort { handover, ..port }));
         }
     }
     ports
@@ -227,6 +230,7 @@ fn ingress_port(
         local: port.local,
         service: service.to_owned(),
         clients: protocol.published_clients(target, &allow_list(port), policy),
+        handover: None,
     })
 }
 

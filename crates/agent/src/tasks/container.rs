@@ -582,6 +582,12 @@ impl ContainerController {
             return Ok(());
         }
 
+        let service = self.task.service_name();
+        if !self.node.networks.wait_for_port_handover(service, &self.node.assignments).await {
+            let message = "waiting for the node to apply the port handover";
+            return Err(StepError::Temporary(message.to_owned()));
+        }
+
         let sandbox = self.node.networks.publish_ports(self.task.id(), &ports).await;
         self.record_ports(&sandbox.map_err(fatal)?.host_ports);
         Ok(())

@@ -19,6 +19,7 @@ pub mod mount_flags;
 pub mod open_tree;
 pub mod overwrite;
 pub mod path;
+pub mod placeholder;
 pub mod plan;
 pub mod profile;
 pub mod restricted_paths;

@@ -101,6 +101,11 @@ pub fn main() -> i32 {
     if args == [crate::free_space::SUBCOMMAND] {
         return crate::free_space::run();
     }
+    if let [subcommand, command @ ..] = args.as_slice()
+        && subcommand == crate::placeholder::SUBCOMMAND
+    {
+        return crate::placeholder::run(command);
+    }
 
     let arguments = match Arguments::parse(&args) {
         Ok(arguments) => arguments,

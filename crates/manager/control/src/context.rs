@@ -96,7 +96,7 @@ impl ControlContext {
 
     /// Returns a context backed by an isolated copy of `view`. The same validation applies, but
     /// writes do not affect the cluster.
-    pub(crate) fn for_simulation(&self, view: &View) -> Self {
+    pub fn for_simulation(&self, view: &View) -> Self {
         let mut write_checks = self.write_checks.clone();
         write_checks.admission = self.admission().for_simulation();
 

@@ -210,6 +210,7 @@ fn to_watch_event(
     let is_admin = client.is_none_or(|client| client.role() == ClientRole::Admin);
     let is_admin_only = change.object::<AuditBatch>().is_some()
         || change.object::<StackManifest>().is_some()
+        || change.object::<swarm_api::StackMigration>().is_some()
         || change.object::<swarm_api::NotificationTarget>().is_some();
     if !is_admin && is_admin_only {
         return None;

@@ -140,6 +140,8 @@ impl Affected {
         self.all_nodes_have_local_changes |= old_secrets != new_secrets;
         self.all_nodes_have_local_changes |=
             old.is_some_and(|old| old.floating_addresses() != cluster.floating_addresses());
+        self.all_nodes_have_local_changes |=
+            old.is_some_and(|old| old.port_handovers != cluster.port_handovers);
 
         // The location or credentials of a backup target may have changed.
         let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());

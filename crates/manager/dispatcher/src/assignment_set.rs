@@ -228,6 +228,15 @@ impl AssignmentSet {
             || networks.any(|key| !self.digests.contains_key(key))
     }
 
+    /// Returns whether the port handovers in `desired` differ from those that were sent.
+    pub(super) fn port_handovers_differ(
+        &self,
+        desired: &BTreeMap<AssignmentKey, Assignment>,
+    ) -> bool {
+        let key = AssignmentKey::PortHandovers;
+        desired.get(&key).map(shared_item::digest) != self.digests.get(&key).copied()
+    }
+
     /// Packs the changes, in order, into messages of at most [`MAX_MESSAGE_BYTES`]. Within a message,
     /// the shared changes move to the front, which is harmless: the agent applies a whole message
     /// before it acts on any of it.

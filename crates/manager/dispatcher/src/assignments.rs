@@ -8,8 +8,8 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
     Assignment, Certificate, Config, ConfigAssignment, EndpointAssignment, Network,
     NetworkAssignment, NetworkNodesAssignment, NetworkPolicyAssignment, Node,
-    RegistryAuthAssignment, Secret, SecretAssignment, Service, Task, TaskState, TunnelAssignment,
-    Volume, VolumeAssignment, assignment,
+    PortHandoverAssignment, RegistryAuthAssignment, Secret, SecretAssignment, Service, Task,
+    TaskState, TunnelAssignment, Volume, VolumeAssignment, assignment,
 };
 use swarm_api::{CertificateAssignment, ChallengeAssignment, HttpServiceAssignment, HttpSettings};
 use swarm_raft_store::View;
@@ -28,6 +28,8 @@ pub enum AssignmentKey {
     RegistryAuth(IdBuf<Service>),
     /// Secrets shared by all encrypted networks.
     Tunnel,
+    /// Precedes the endpoints and tasks, so that no withheld port is published.
+    PortHandovers,
     /// Service ID. Precedes the endpoints, so that no address is routed before it is restricted.
     NetworkPolicy(IdBuf<Service>),
     /// Network ID.
@@ -128,11 +130,14 @@ impl Scope {
                     self.http || self.certificates.contains(id)
                 }
                 AssignmentKey::HttpSettings => self.http,
+                // A change of the handovers widens the scope to all assignments.
+                AssignmentKey::PortHandovers => false,
             }
     }
 }
 
-/// Returns the node's own assignments within `scope`, except for those of the HTTP proxy.
+/// Returns the node's own assignments within `scope`, except for those of the HTTP proxy. The
+/// port handovers are included in every scope, because the view may be ahead of it.
 pub(super) fn assignments_in_scope(
     view: &View,
     node: &Node,
@@ -147,6 +152,12 @@ pub(super) fn assignments_in_scope(
         let volumes = task.volumes.iter().filter_map(|bound| view.get::<Volume>(bound.volume_id()));
         add_volumes(view, node_id, volumes, &mut assignments);
         add_task(view, task, &mut assignments);
+    }
+
+    if let Some(cluster) = view.cluster().filter(|cluster| !cluster.port_handovers.is_empty()) {
+        let handovers = cluster.port_handovers.clone();
+        let item = assignment::Item::PortHandovers(PortHandoverAssignment { handovers });
+        assignments.insert(AssignmentKey::PortHandovers, to_assignment(item));
     }
 
     if scope.all || scope.node_assignments {
@@ -368,6 +379,7 @@ pub(super) fn removal_assignment(key: &AssignmentKey) -> Assignment {
             ..Default::default()
         }),
         AssignmentKey::Floating => Item::Floating(Default::default()),
+        AssignmentKey::PortHandovers => Item::PortHandovers(Default::default()),
         AssignmentKey::Tunnel => Item::Tunnel(TunnelAssignment::default()),
         AssignmentKey::Network(id) => {
             Item::Network(NetworkAssignment { id: id.into(), ..Default::default() })

@@ -202,8 +202,9 @@ async fn incremental_messages(
     let mut desired = cache.desired(&view, &session.node_id, &scope);
 
     // If the node joined or left a network, its endpoints and peer addresses change too, so
-    // recompute all assignments.
-    if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired.own) {
+    // recompute all assignments. Likewise, a handover must not end before its service is removed.
+    let has_other_networks = scope.node_assignments && assignment_set.networks_differ(&desired.own);
+    if !scope.all && (has_other_networks || assignment_set.port_handovers_differ(&desired.own)) {
         scope = Scope::all();
         desired = cache.desired(&view, &session.node_id, &scope);
     }

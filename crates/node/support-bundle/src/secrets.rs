@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use swarm_agent::assignment::Assignments;
 use swarm_api::{
-    Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, Task, TaskSpec,
+    Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, StackMigration, Task,
+    TaskSpec,
 };
 use swarm_engine::{ContainerSpec, MountKind};
 use swarm_raft_store::View;
@@ -62,6 +63,11 @@ impl SecretValues {
             }
             if let Some(auth) = &service.registry_auth {
                 self.add_auth(auth);
+            }
+        }
+        for service in view.all::<StackMigration>().flat_map(|migration| &migration.services) {
+            if let Some(task) = service.spec.as_ref().and_then(|spec| spec.task.as_ref()) {
+                self.add_task(task);
             }
         }
         // Old tasks can have specs that their service no longer has.

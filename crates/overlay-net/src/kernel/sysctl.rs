@@ -165,6 +165,28 @@ pub(crate) fn trunk_link_settings(link: &str) -> Vec<Setting> {
     vec![required(format!("ipv4/conf/{link}/rp_filter"), "0")]
 }
 
+/// Returns the settings for a gateway and its `link` to a placeholder.
+pub(crate) fn gateway_link_settings(link: &str) -> Vec<Setting> {
+    vec![
+        required("ipv4/ip_forward", "1"),
+        optional(format!("ipv6/conf/{link}/disable_ipv6"), "1"),
+        // Packets outside the tracked TCP window would be dropped as invalid.
+        optional("netfilter/nf_conntrack_tcp_be_liberal", "1"),
+    ]
+}
+
+/// Returns the settings for a placeholder and its `link` to a gateway, on which replies arrive with
+/// the placeholder's own addresses as their source.
+pub(crate) fn placeholder_link_settings(link: &str) -> Vec<Setting> {
+    let mut settings = gateway_link_settings(link);
+    settings.extend([
+        required("ipv4/conf/all/rp_filter", "0"),
+        required(format!("ipv4/conf/{link}/rp_filter"), "0"),
+        required(format!("ipv4/conf/{link}/accept_local"), "1"),
+    ]);
+    settings
+}
+
 /// Applies the container sysctls. The calling thread must be in the container's namespace.
 pub(crate) fn configure_current_sandbox() -> Result<()> {
     write_all(&open_proc()?, &sandbox_settings())

@@ -10,7 +10,7 @@ use nix::sys::socket::SockProtocol;
 
 use super::rule::{self, Rule};
 use super::uapi::*;
-use super::{BOOT_TABLE, TABLE, TEMPORARY_TABLE};
+use super::{BOOT_TABLE, GATEWAY_LINK_TABLE, TABLE, TEMPORARY_TABLE};
 use crate::netlink::message::{Buffer, NO_FLAGS, Socket, no_attributes};
 
 const NEW_TABLE: u16 = nftables_message_type(libc::NFT_MSG_NEWTABLE);
@@ -122,6 +122,11 @@ impl Batch {
     /// Returns a transaction on the table of [`crate::boot`].
     pub fn for_boot_table() -> Self {
         Self { table: BOOT_TABLE.to_owned(), ..Self::new() }
+    }
+
+    /// Returns a transaction on the table of [`crate::gateway_link`].
+    pub fn for_gateway_link_table() -> Self {
+        Self { table: GATEWAY_LINK_TABLE.to_owned(), ..Self::new() }
     }
 
     /// Calls `build` with the IPv6 table as the target of all added messages.

@@ -136,6 +136,7 @@ mod tests {
             local: false,
             service: "web".to_owned(),
             clients: None,
+            handover: None,
         };
         let host_ip = |last: u8| Some(ipnet::IpNet::V4(Ipv4Addr::new(192, 0, 2, last).into()));
         let ports = [port(host_ip(1), 80), port(host_ip(2), 80), port(None, u16::MAX)];

@@ -32,6 +32,7 @@ impl NodeNet {
 
         let sandbox = state.sandbox_mut(id)?;
         sandbox.record.ports.clone_from(&staged.record.ports);
+        sandbox.record.handover = staged.record.handover;
         sandbox.reservations.append(&mut staged.reservations);
 
         let networks: BTreeSet<String> =
@@ -109,11 +110,19 @@ impl NodeNet {
             }
         }
 
+        let handover = state.requested_handover(&sandbox.record);
+        if handover.is_some() {
+            allocator.allow_handover();
+        }
+
         let allocate_all = move || {
             ports.into_iter().map(|range| allocator.allocate(range)).collect::<Result<Vec<_>>>()
         };
         let allocated = self.inner.host.links.ns().run(allocate_all).await??;
-        (sandbox.record.ports, sandbox.reservations) = allocated.into_iter().unzip();
+        let (ports, reservations): (Vec<_>, Vec<_>) = allocated.into_iter().unzip();
+        sandbox.record.ports = ports;
+        sandbox.record.handover = handover;
+        sandbox.reservations = reservations.into_iter().flatten().collect();
         // The relay binds an IPv6 port again.
         sandbox.reservations.retain(|reservation| !reservation.claim.is_ipv6());
         Ok(())

@@ -83,8 +83,8 @@ fn udp_ports(rules: &HostRules) -> UdpPorts {
     ports
 }
 
-/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's
-/// previous target.
+/// Returns whether a flow predates the publication of a UDP port, in which case another program may
+/// have translated it, or is forwarded to the port's previous target.
 fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
     if flow.original.protocol != Protocol::Udp.number() {
         return false;
@@ -97,8 +97,9 @@ fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
     let last = (published, (Ipv4Addr::BROADCAST, u16::MAX));
 
     let is_untranslated = flow.reply.source == flow.original.destination;
+    let is_foreign = is_untranslated || !uplink::ADDRESS_RANGE.contains(&flow.reply.source);
     let server = (flow.reply.source, flow.reply.source_port);
-    changed.range(first..=last).any(|(_, target)| is_untranslated || *target == server)
+    changed.range(first..=last).any(|(_, target)| is_foreign || *target == server)
 }
 
 fn gateway_alias(record: &NetworkRecord) -> (Ipv4Addr, Ipv4Addr) {
@@ -224,7 +225,7 @@ impl State {
         ports
     }
 
-    /// Returns `None` if the port's network no longer exists.
+    /// Returns `None` if the port is withheld, or if its network no longer exists.
     fn served_host_port(
         &self,
         sandbox: &SandboxRecord,
@@ -233,6 +234,10 @@ impl State {
     ) -> Option<ServedPort> {
         let network = self.networks.get(&bound.network_id)?;
         let port = &bound.port;
+        if sandbox.handover.is_some_and(|handover| !handover.serves(port.claim())) {
+            return None;
+        }
+
         let member = sandbox.member.as_ref();
         let allow = member.map_or(&[][..], |member| member.allow_list(position, port));
 

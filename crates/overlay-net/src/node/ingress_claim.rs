@@ -2,12 +2,12 @@
 //!
 //! A service is valid for the whole cluster, so one node cannot reject its port as it would reject
 //! a container's. Instead, the port *waits* while an earlier owner covers it. If that owner has only
-//! some of the addresses, the port is served on the others.
+//! some of the addresses, the port is served on the others. A handover overrides this order.
 
 use std::time::{Duration, Instant};
 
 use super::port_reservation::Reservation;
-use crate::port_owner::{PortClaim, PortHolder, PortOwner};
+use crate::port_owner::{PortClaim, PortHandover, PortHolder, PortOwner};
 
 /// Time for which a released port is kept for its earlier owner, which may be restarting.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
@@ -28,6 +28,7 @@ pub(super) struct IngressClaim {
     earlier: Vec<EarlierOwner>,
     /// Whether the claim has been reviewed, by this daemon or a previous one.
     is_reviewed: bool,
+    handover: Option<PortHandover>,
     /// Keeps other programs from binding an IPv4 port that has no earlier owner.
     pub reservation: Option<Reservation>,
 }
@@ -49,7 +50,7 @@ impl EarlierOwner {
 
 impl IngressClaim {
     pub fn new(claim: PortClaim) -> Self {
-        Self { claim, earlier: Vec::new(), is_reviewed: false, reservation: None }
+        Self { claim, earlier: Vec::new(), is_reviewed: false, handover: None, reservation: None }
     }
 
     /// Restores a claim with the earlier owners that a previous daemon has recorded.
@@ -58,7 +59,16 @@ impl IngressClaim {
             Interruption::DaemonRestart => EarlierOwner::new(owner),
             Interruption::Reboot => EarlierOwner { grace: BOOT_GRACE, ..EarlierOwner::new(owner) },
         });
-        Self { claim, earlier: earlier.collect(), is_reviewed: true, reservation: None }
+        Self { earlier: earlier.collect(), is_reviewed: true, ..Self::new(claim) }
+    }
+
+    /// Starts, changes or ends a handover. At its end, a port that it has served stays served, and
+    /// any other is a new claim.
+    pub fn set_handover(&mut self, handover: Option<PortHandover>) {
+        if handover != self.handover {
+            let is_reviewed = handover.is_none() && self.is_served();
+            *self = Self { handover, is_reviewed, ..Self::new(self.claim) };
+        }
     }
 
     pub fn earlier_owners(&self) -> impl Iterator<Item = &PortOwner> {
@@ -67,6 +77,10 @@ impl IngressClaim {
 
     /// Returns whether the port receives traffic on at least some addresses.
     pub fn is_served(&self) -> bool {
+        if let Some(handover) = self.handover {
+            return handover.serves(self.claim);
+        }
+
         // The relay of an IPv6 port has one socket, which cannot exclude addresses.
         let blocks = |owner: &PortOwner| self.claim.is_ipv6() || owner.claim.covers(&self.claim);
         self.is_reviewed && !self.earlier_owners().any(blocks)
@@ -75,7 +89,7 @@ impl IngressClaim {
     /// Returns whether the claim needs no further review.
     pub fn is_settled(&self) -> bool {
         let is_exclusive = self.reservation.is_some() || self.claim.is_ipv6();
-        self.is_reviewed && self.earlier.is_empty() && is_exclusive
+        self.handover.is_some() || (self.is_reviewed && self.earlier.is_empty() && is_exclusive)
     }
 
     /// Updates the earlier owners. `present` are the current owners that overlap the claim.
@@ -163,6 +177,28 @@ mod tests {
         for (seconds, is_served) in [(0, false), (119, false), (120, true)] {
             port.review(&[], start + Duration::from_secs(seconds));
             assert_eq!(port.is_served(), is_served, "after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn handover_ends_without_changing_the_receiver() {
+        for (addresses, handover, is_served) in [
+            ("0.0.0.0/0", PortHandover::Overriding, true),
+            ("0.0.0.0/0", PortHandover::Withheld, false),
+            ("::/0", PortHandover::Overriding, false),
+        ] {
+            let owner = [process(addresses)];
+            let mut port = IngressClaim::new(claim(addresses));
+            port.review(&owner, Instant::now());
+
+            port.set_handover(Some(handover));
+            assert_eq!((port.is_served(), port.is_settled()), (is_served, true));
+            assert_eq!(port.earlier_owners().count(), 0);
+
+            port.set_handover(None);
+            assert_eq!(port.is_served(), is_served);
+            port.review(&owner, Instant::now());
+            assert_eq!((port.is_served(), port.is_settled()), (is_served, false));
         }
     }
 

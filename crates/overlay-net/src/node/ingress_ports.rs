@@ -9,7 +9,7 @@ use super::port_reservation::{AddressCheck, Reservation, reserve};
 use super::{NodeNet, State};
 use crate::change::Changes;
 use crate::error::{NetError, Result};
-use crate::port_owner::{PortClaim, PortHolder, PortOwner, PortOwners};
+use crate::port_owner::{PortClaim, PortHandover, PortHolder, PortOwner, PortOwners};
 use crate::record::IngressRecord;
 use crate::table::{IngressPort, Protocol};
 
@@ -51,8 +51,9 @@ impl NodeNet {
 
         // The removed ports stay reserved until their rules are removed.
         let mut previous = std::mem::take(&mut state.ingress_claims);
-        for claim in claims {
-            let entry = previous.remove(&claim).unwrap_or_else(|| IngressClaim::new(claim));
+        for (claim, handover) in claims {
+            let mut entry = previous.remove(&claim).unwrap_or_else(|| IngressClaim::new(claim));
+            entry.set_handover(handover);
             state.ingress_claims.insert(claim, entry);
         }
         // However, a port that has moved to other addresses must not conflict with itself.
@@ -71,12 +72,15 @@ impl NodeNet {
         self.set_host_rules(&mut state, &mut changes).await
     }
 
-    /// Serves the ports whose earlier owners have released them.
-    pub(super) async fn review_ingress_ports(&self) -> Result<Changes> {
+    /// Serves and reserves the ports that their other owners have released.
+    pub(super) async fn review_ports(&self) -> Result<Changes> {
         let mut state = self.inner.state.lock().await;
         let mut changes = Changes::default();
         if self.review_claims(&mut state).await? {
             self.inner.records.update_ingress(&state.ingress_records()).await?;
+            self.set_host_rules(&mut state, &mut changes).await?;
+        }
+        if self.review_host_ports(&mut state).await? {
             self.set_host_rules(&mut state, &mut changes).await?;
         }
         Ok(changes)
@@ -141,6 +145,10 @@ impl NodeNet {
         let containers: Vec<PortOwner> = state.sandbox_owners().collect();
         let services = state.service_port_owners();
         let mut listeners = self.foreign_listeners(&state).await?;
+        // The other owner of a port is expected during a handover.
+        for port in state.ingress_ports.iter().filter(|port| port.handover.is_some()) {
+            listeners.retain(|listener| !listener.claim.overlaps(&port.claim()));
+        }
         drop(state);
 
         listeners.retain(|listener| {
@@ -268,16 +276,16 @@ impl State {
     }
 }
 
-/// Returns the claims of `ports`, which must be distinct.
-fn validate(ports: &[IngressPort]) -> Result<BTreeSet<PortClaim>> {
-    let mut claims = BTreeSet::new();
+/// Returns the claims of `ports`, which must be distinct, with their handovers.
+fn validate(ports: &[IngressPort]) -> Result<BTreeMap<PortClaim, Option<PortHandover>>> {
+    let mut claims = BTreeMap::new();
     for port in ports {
         if port.published == 0 || port.target == 0 {
             return Err(NetError::Invalid(
                 "invalid ingress port: expected a number from 1 to 65535".to_owned(),
             ));
         }
-        if !claims.insert(port.claim()) {
+        if claims.insert(port.claim(), port.handover).is_some() {
             let port = format!("{}/{}", port.published, port.protocol);
             return Err(NetError::Invalid(format!(
                 "ingress port {port} is published with conflicting targets"

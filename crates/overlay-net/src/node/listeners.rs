@@ -52,7 +52,20 @@ pub(super) fn list(protocol: Protocol) -> Result<Vec<Listener>> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SocketHolders(Arc<Mutex<HashMap<u32, PortHolder>>>);
 
+/// Returns a program that listens on `claim` in the calling thread's namespace, if one is visible.
+/// Blocks.
+pub fn find_port_holder(claim: PortClaim) -> Option<PortHolder> {
+    SocketHolders::default().find(claim)
+}
+
 impl SocketHolders {
+    /// Like [`find_port_holder`], but uses the cache.
+    pub fn find(&self, claim: PortClaim) -> Option<PortHolder> {
+        let mut listeners = list(claim.protocol).unwrap_or_default();
+        listeners.retain(|listener| listener.claim.overlaps(&claim));
+        self.identify(&listeners).pop().map(|owner| owner.holder)
+    }
+
     /// Returns the owner of each listener. Must be called in the host namespace, and blocks.
     pub fn identify(&self, listeners: &[Listener]) -> Vec<PortOwner> {
         let mut cache = self.0.lock();

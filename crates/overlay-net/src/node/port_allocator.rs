@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::listeners::{self, SocketHolders};
+use super::listeners::SocketHolders;
 use super::port_reservation::{AddressCheck, Reservation, reserve};
 use crate::error::{NetError, Result};
 use crate::port_owner::{PortClaim, PortHolder, PortOwner, PortOwners};
@@ -36,6 +36,8 @@ pub(super) struct PortAllocator {
     /// Claims that predate a service's. A container that restarts may take its own again.
     earlier_claims: HashSet<PortClaim>,
     socket_holders: SocketHolders,
+    /// Whether another program may have the sockets of the requested ports.
+    has_handover: bool,
     /// The port that was assigned dynamically to each target on all addresses of one family.
     dynamic_ports: HashMap<PortNumber, u16>,
     /// Ports in use on the network's end of the uplink.
@@ -64,6 +66,7 @@ impl PortAllocator {
             services: PortOwners::default(),
             earlier_claims: HashSet::new(),
             socket_holders,
+            has_handover: false,
             dynamic_ports: HashMap::new(),
             uplink_ports: HashSet::new(),
             spare_counts: HashMap::new(),
@@ -75,6 +78,11 @@ impl PortAllocator {
     pub fn set_services(&mut self, services: PortOwners, earlier_claims: HashSet<PortClaim>) {
         self.services = services;
         self.earlier_claims = earlier_claims;
+    }
+
+    /// Allocates ports without reserving them, because another program may have their sockets.
+    pub fn allow_handover(&mut self) {
+        self.has_handover = true;
     }
 
     /// Marks a port on the network's end of the uplink as used.
@@ -91,8 +99,9 @@ impl PortAllocator {
         }
     }
 
-    /// Reserves the first available port of `range`. Must be called in the host namespace.
-    pub fn allocate(&mut self, range: PortRange) -> Result<(BoundPort, Reservation)> {
+    /// Allocates the first available port of `range`, and reserves it unless it has a handover. Must
+    /// be called in the host namespace.
+    pub fn allocate(&mut self, range: PortRange) -> Result<(BoundPort, Option<Reservation>)> {
         let PortRange { host_ip, published: (first, last), target, protocol } = range;
         let id = self.sandbox_id.clone();
         if target == 0 {
@@ -117,15 +126,21 @@ impl PortAllocator {
         let is_dynamic = first == 0 && bind_address.is_unspecified();
         let sibling = if is_dynamic { self.reserve_sibling(port, bind_address) } else { None };
         let reservation = match sibling {
-            Some(reservation) => reservation,
-            None => self.reserve_first_free(&mut port, last, bind_address)?,
+            Some(reservation) => Some(reservation),
+            None if self.has_handover && first != 0 => {
+                self.check_unclaimed(port.claim())?;
+                None
+            }
+            None => Some(self.reserve_first_free(&mut port, last, bind_address)?),
         };
         if first < last {
             self.cursors.insert(cursor_key, port.published);
         }
 
         // If port 0 was requested, the kernel has chosen one.
-        port.published = reservation.claim.port;
+        if let Some(reservation) = &reservation {
+            port.published = reservation.claim.port;
+        }
         if is_dynamic {
             self.dynamic_ports.insert((protocol, target), port.published);
         }
@@ -138,7 +153,7 @@ impl PortAllocator {
             gateway_alias,
         };
         self.add_sandbox_port(&id, &bound);
-        Ok((bound, reservation))
+        Ok((bound, reservation.filter(|_| !self.has_handover)))
     }
 
     /// Reserves the number that the same target has in the other family, as Docker does.
@@ -159,20 +174,27 @@ impl PortAllocator {
                 Err(NetError::PortInUse { .. }) if port.published < last => port.published += 1,
                 Err(NetError::PortInUse { holder: PortHolder::Process(_), .. }) => {
                     let claim = port.claim();
-                    return Err(in_use_error(claim, self.find_process(claim)));
+                    let holder = self.socket_holders.find(claim);
+                    return Err(in_use_error(claim, holder.unwrap_or(PortHolder::Process(None))));
                 }
                 result => return result,
             }
         }
     }
 
-    fn try_reserve(&self, port: &HostPort, address: IpAddr) -> Result<Reservation> {
-        let claim = port.claim();
+    /// Fails if a sandbox or a service has the port.
+    fn check_unclaimed(&self, claim: PortClaim) -> Result<()> {
         let service = self.services.overlapping(claim).next();
         let service = service.filter(|_| !self.earlier_claims.contains(&claim));
         if let Some(owner) = self.sandboxes.overlapping(claim).next().or(service) {
             return Err(in_use_error(claim, owner.holder.clone()));
         }
+        Ok(())
+    }
+
+    fn try_reserve(&self, port: &HostPort, address: IpAddr) -> Result<Reservation> {
+        let claim = port.claim();
+        self.check_unclaimed(claim)?;
 
         match reserve(SocketAddr::new(address, port.published), port.protocol, AddressCheck::Local)
         {
@@ -181,14 +203,6 @@ impl PortAllocator {
             }
             result => result,
         }
-    }
-
-    /// Returns the process that listens on a port. It only improves an error message.
-    fn find_process(&self, claim: PortClaim) -> PortHolder {
-        let mut listeners = listeners::list(claim.protocol).unwrap_or_default();
-        listeners.retain(|listener| listener.claim.overlaps(&claim));
-        let owner = self.socket_holders.identify(&listeners).pop();
-        owner.map_or(PortHolder::Process(None), |owner| owner.holder)
     }
 
     /// Returns the intermediate port on the uplink, which only has to be unique per network and

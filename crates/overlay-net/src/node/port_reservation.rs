@@ -11,6 +11,7 @@ use nix::sys::socket::{
 
 use crate::error::{Context, Result};
 use crate::port_owner::PortClaim;
+use crate::record::BoundPort;
 use crate::table::Protocol;
 
 /// A host port reservation, released on drop.
@@ -47,6 +48,15 @@ pub(crate) fn reserve(
     let ipv6_port = bound.as_sockaddr_in6().map(|bound| bound.port());
     address.set_port(ipv4_port.or(ipv6_port).unwrap_or_default());
     Ok(Reservation { claim: PortClaim::of_socket(protocol, address), socket })
+}
+
+/// Like [`reserve`], for a port that a sandbox already has.
+pub(super) fn reserve_bound(bound: &BoundPort) -> Result<Reservation> {
+    let mut address = bound.port.claim().socket_addr();
+    if let Some(alias) = bound.gateway_alias {
+        address.set_ip(alias.into());
+    }
+    reserve(address, bound.port.protocol, AddressCheck::Local)
 }
 
 /// Binds a socket in the calling thread's namespace. An IPv6 socket does not receive IPv4 traffic.

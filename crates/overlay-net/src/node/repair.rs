@@ -104,8 +104,7 @@ impl NodeNet {
         }
 
         self.inner.records.write_pending().await;
-        repairs
-            .extend(Repair::new("published ports".to_owned(), self.review_ingress_ports().await));
+        repairs.extend(Repair::new("published ports".to_owned(), self.review_ports().await));
         if due.host {
             repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
         }

@@ -12,7 +12,7 @@ use super::ingress_claim::{IngressClaim, Interruption};
 use super::listeners::SocketHolders;
 use super::namespace::NamespaceFactory;
 use super::policy::PolicyState;
-use super::port_reservation::{AddressCheck, Reservation, reserve};
+use super::port_reservation::{Reservation, reserve_bound};
 use super::sandbox::MAX_CONCURRENT_DELETIONS;
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
@@ -49,7 +49,8 @@ impl NodeNet {
             None => (records.load_ingress_of_last_boot().await, Interruption::Reboot),
         };
         for IngressRecord { port, earlier } in ingress {
-            let claim = IngressClaim::restore(port.claim(), earlier, interruption);
+            let mut claim = IngressClaim::restore(port.claim(), earlier, interruption);
+            claim.set_handover(port.handover);
             ingress_claims.insert(port.claim(), claim);
             ingress_ports.push(port);
         }
@@ -61,6 +62,7 @@ impl NodeNet {
             reserved_ids: Vec::new(),
             ingress_ports,
             ingress_claims,
+            host_port_handovers: None,
             occupied_relays: BTreeSet::new(),
             peer_addresses: records.load_nodes().await?,
             peer_claims: records.load_peer_claims().await.into_iter().collect(),
@@ -143,7 +145,7 @@ fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
     let mut failures = Vec::new();
     // The relay of an IPv6 port has kept its socket.
     for bound in ports.iter().filter(|bound| !bound.port.claim().is_ipv6()) {
-        match restore_reservation(bound) {
+        match reserve_bound(bound) {
             Ok(reservation) => reservations.push(reservation),
             Err(error) => failures.push(error),
         }
@@ -154,14 +156,6 @@ fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
         tracing::warn!(sandbox = id, count, %error, "failed to restore published port reservation");
     }
     reservations
-}
-
-fn restore_reservation(bound: &BoundPort) -> Result<Reservation> {
-    let mut address = bound.port.claim().socket_addr();
-    if let Some(alias) = bound.gateway_alias {
-        address.set_ip(alias.into());
-    }
-    reserve(address, bound.port.protocol, AddressCheck::Local)
 }
 
 async fn restore_sandboxes(
@@ -176,7 +170,7 @@ async fn restore_sandboxes(
             continue;
         }
 
-        let reservations = if record.ports.is_empty() {
+        let reservations = if record.ports.is_empty() || record.handover.is_some() {
             Vec::new()
         } else {
             let sandbox_id = id.clone();

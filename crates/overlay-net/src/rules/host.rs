@@ -36,10 +36,14 @@ const MAX_IDLE_POLICY: &str = "max-idle";
 
 const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
 
+/// Precedes the rules of Docker, so that the receiver of a port that both publish does not depend
+/// on which has written its rules last.
+const DNAT_PRIORITY: libc::c_int = libc::NF_IP_PRI_NAT_DST - 1;
+
 const PREROUTING: Hook =
-    Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
+    Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: DNAT_PRIORITY };
 const OUTPUT: Hook =
-    Hook { kind: "nat", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_NAT_DST };
+    Hook { kind: "nat", hook_number: libc::NF_INET_LOCAL_OUT, priority: DNAT_PRIORITY };
 const POSTROUTING: Hook = Hook {
     kind: "nat",
     hook_number: libc::NF_INET_POST_ROUTING,

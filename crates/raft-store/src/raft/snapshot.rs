@@ -59,6 +59,7 @@ const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::Volume,
     Kind::NotificationTarget,
     Kind::Certificate,
+    Kind::StackMigration,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget,
-    Object, Secret, Service, Stack, StackManifest, Task, Volume,
+    Object, Secret, Service, Stack, StackManifest, StackMigration, Task, Volume,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 14;
+pub(crate) const KIND_COUNT: usize = 15;
 
 // Evaluates `$body` with `$inner` bound to the typed content of the object `$value`, or `$default`
 // if the object is empty. Tasks are checked first, because they are the most common objects.
@@ -17,7 +17,7 @@ macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
             Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest,
-            Volume, NotificationTarget, Certificate)
+            Volume, NotificationTarget, Certificate, StackMigration)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -81,7 +81,8 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
         StackManifest,
         Volume,
         NotificationTarget,
-        Certificate
+        Certificate,
+        StackMigration
     );
 }
 
@@ -102,5 +103,6 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::Volume => Volume::NOUN,
         Kind::NotificationTarget => NotificationTarget::NOUN,
         Kind::Certificate => Certificate::NOUN,
+        Kind::StackMigration => StackMigration::NOUN,
     }
 }

@@ -151,6 +151,9 @@ fn labels(task: &Task, spec: &ContainerSpec, context: &Context) -> BTreeMap<Stri
         labels.insert(key.into(), value.to_owned());
     }
 
+    if task.restricted {
+        labels.insert(crate::RESTRICTED_LABEL.into(), "true".into());
+    }
     if !task.depends_on.is_empty() {
         labels.insert(DEPENDS_ON_LABEL.into(), task.depends_on.join(","));
     }

@@ -9,7 +9,7 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
 /// certificates and container output.
-const NON_SECRET_FIELDS: [&str; 32] = [
+const NON_SECRET_FIELDS: [&str; 33] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.registry_auth_secret",
@@ -46,6 +46,7 @@ const NON_SECRET_FIELDS: [&str; 32] = [
     // Validation rejects credentials in the URL.
     "ScannerConfig.database_url",
     "SetupScannerRequest.database_url",
+    "StackPlan.secrets",
 ];
 
 const SENTINEL: &str = "hunter2-hunter2";

@@ -38,8 +38,12 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
 
     warnings.extend(super::ports::daemon_port_warning(view, service));
     if !ports.is_empty() {
-        let nodes: Vec<&Node> = view.all::<Node>().collect();
-        warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
+        // During a handover, Docker is expected to have the ports.
+        let cluster = view.cluster();
+        if !cluster.is_some_and(|cluster| cluster.port_handovers.contains_key(service.name())) {
+            let nodes: Vec<&Node> = view.all::<Node>().collect();
+            warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
+        }
         warnings.extend(blocked_forwarding(view));
     }
     warnings

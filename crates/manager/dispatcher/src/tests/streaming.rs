@@ -28,6 +28,7 @@ fn assignment_key(assignment: &Assignment) -> AssignmentKey {
         Item::RegistryAuth(a) => AssignmentKey::RegistryAuth(a.service_id().to_owned()),
         Item::NetworkPolicy(p) => AssignmentKey::NetworkPolicy(IdBuf::new(&p.service_id)),
         Item::Floating(_) => AssignmentKey::Floating,
+        Item::PortHandovers(_) => AssignmentKey::PortHandovers,
         Item::Tunnel(_) => AssignmentKey::Tunnel,
         Item::Network(n) => AssignmentKey::Network(n.id().to_owned()),
         Item::NetworkNodes(n) => AssignmentKey::NetworkNodes(n.id().to_owned()),
@@ -283,6 +284,34 @@ async fn network_policy_reaches_every_node_and_is_lifted_only_explicitly() {
     set_policy(true);
     world.remove::<swarm_api::Service>(&world.get_service("db").id);
     assert_eq!(observe().await, ([false; 2], true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn port_handovers_reach_a_node_without_tasks() {
+    use swarm_api::PortHandover::{Overriding, Withheld};
+
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+    let agent = leader.open_session("a").await;
+    let mut stream = leader.assignments(&agent).await;
+    let mut table = AssignmentTable::default();
+    let cluster_id = world.store.view().cluster().unwrap().id.clone();
+
+    for state in [Some(Withheld), Some(Overriding), None] {
+        world.edit::<swarm_api::Cluster>(&cluster_id, |cluster| {
+            cluster.port_handovers = state.iter().map(|s| ("web".into(), i32::from(*s))).collect();
+        });
+
+        let idle = Duration::from_millis(100);
+        while let Ok(Some(message)) = tokio::time::timeout(idle, stream.next()).await {
+            table.apply(message.unwrap());
+        }
+        let received = table.items.values().find_map(|assignment| match &assignment.item {
+            Some(Item::PortHandovers(item)) => Some(item.handovers["web"]),
+            _ => None,
+        });
+        assert_eq!(received, state.map(i32::from));
+    }
 }
 
 #[tokio::test(start_paused = true)]

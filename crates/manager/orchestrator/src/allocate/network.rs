@@ -13,8 +13,9 @@ use super::pool::IpPools;
 use super::subnet::{find_free_subnet, host_routes_reported};
 use crate::pass::Pass;
 
-/// Lowest allocated VXLAN ID. Lower IDs are left for manual configuration.
-const FIRST_VNI: u32 = 4096;
+/// Lowest allocated VXLAN ID. Lower IDs are left for manual configuration and for Docker Swarm, which
+/// counts up from 4096 and may share the UDP port.
+const FIRST_VNI: u32 = 1 << 20;
 /// Highest 24-bit VXLAN ID.
 const LAST_VNI: u32 = (1 << 24) - 1;
 

@@ -50,7 +50,7 @@ fn allocates_vnis_and_subnets_starting_with_ingress() {
     assert_eq!(subnet_and_gateway("app"), ("10.0.2.0/24".into(), "10.0.2.1".into()));
     let vnis = ["ingress", "own", "app"].map(|id| get_network(&world, id).vni);
     assert_eq!(BTreeSet::from(vnis).len(), 3);
-    assert!(vnis.iter().all(|vni| (4096..1 << 24).contains(vni)), "{vnis:?}");
+    assert!(vnis.iter().all(|vni| (1 << 20..1 << 24).contains(vni)), "{vnis:?}");
 }
 
 #[test]

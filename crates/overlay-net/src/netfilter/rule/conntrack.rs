@@ -91,6 +91,10 @@ impl Rule {
         self.ct(libc::NFT_CT_ZONE).set_mark_to_loaded()
     }
 
+    pub fn set_mark(self, mark: u32) -> Self {
+        self.load_constant(&mark.to_ne_bytes()).set_mark_to_loaded()
+    }
+
     pub fn clear_mark(self) -> Self {
         self.load_constant(&NO_BITS).set_mark_to_loaded()
     }

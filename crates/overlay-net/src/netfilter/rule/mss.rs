@@ -1,4 +1,4 @@
-//! TCP MSS clamping to the route MTU.
+//! TCP MSS clamping to the route MTU or to a constant.
 
 use super::super::uapi::*;
 use super::Rule;
@@ -15,10 +15,7 @@ impl Rule {
     /// Clamps the MSS in SYN and SYN-ACK segments to the route MTU of both directions.
     pub fn clamp_mss(self) -> Self {
         // The equivalent of `tcp flags syn / syn,rst tcp option maxseg size set rt mtu` in nft(8).
-        let flags = self.tcp().payload(TCP_FLAGS);
-        let syn = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);
-
-        let route_mss = syn.expression("rt", |body| {
+        let route_mss = self.tcp_syn().expression("rt", |body| {
             body.be32(NFTA_RT_DREG, FIRST_REGISTER);
             body.be32(NFTA_RT_KEY, NFT_RT_TCPMSS);
         });
@@ -31,7 +28,21 @@ impl Rule {
             body.be32(NFTA_BYTEORDER_SIZE, MSS_LENGTH);
         });
 
-        big_endian.expression("exthdr", |body| {
+        big_endian.lower_mss_to_loaded()
+    }
+
+    /// Clamps the MSS in SYN and SYN-ACK segments to `mss` bytes.
+    pub fn clamp_mss_to(self, mss: u16) -> Self {
+        self.tcp_syn().load_constant(&mss.to_be_bytes()).lower_mss_to_loaded()
+    }
+
+    fn tcp_syn(self) -> Self {
+        self.tcp().payload(TCP_FLAGS).mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN])
+    }
+
+    /// The kernel never raises the MSS.
+    fn lower_mss_to_loaded(self) -> Self {
+        self.expression("exthdr", |body| {
             body.be32(NFTA_EXTHDR_SREG, FIRST_REGISTER);
             body.attribute(NFTA_EXTHDR_TYPE, &[TCP_OPTION_MSS]);
             body.be32(NFTA_EXTHDR_OFFSET, MSS_OFFSET);

@@ -25,6 +25,9 @@ const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 /// Rule priorities. The kernel evaluates the rules in this order, followed by the main table.
 const PRIORITY_UNMARKED: u32 = 5000;
 const PRIORITY_SELECTED: u32 = 5001;
+/// Priority of the rule for the local table, by default and after [`Links::defer_local_table`].
+const PRIORITY_LOCAL: u32 = 0;
+const PRIORITY_DEFERRED_LOCAL: u32 = 5002;
 
 // Size and field offsets of `struct fib_rule_hdr`, and constants missing from the `libc` crate
 // (linux/fib_rules.h).
@@ -69,6 +72,13 @@ impl Links {
     ) -> Result<()> {
         let result = self.ns.run(move || set_policy_route_in_current_ns(selector, route)).await?;
         result.context(|| format!("add policy route {selector}"))
+    }
+
+    /// Moves the rule for the local table after the policy routes, so that they also apply to
+    /// packets for the namespace's own addresses.
+    pub(crate) async fn defer_local_table(&self) -> Result<()> {
+        let result = self.ns.run(defer_local_in_current_ns).await?;
+        result.context(|| "move rule of local routing table".to_owned())
     }
 
     /// Deletes a policy route if it exists.
@@ -143,12 +153,27 @@ pub(crate) fn set_policy_route_in_current_ns(
     if let Some(route) = route {
         route::set_in_table(&socket, &[(Ipv4Net::default(), route)], selector.table())?;
     }
-    change_rule(&socket, libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, selector, libc::EEXIST)
+    add_rule(&socket, |body| selector.encode(body))
+}
+
+fn defer_local_in_current_ns() -> io::Result<()> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
+    add_rule(&socket, |body| encode_local_rule(body, PRIORITY_DEFERRED_LOCAL))?;
+    delete_rule(&socket, |body| encode_local_rule(body, PRIORITY_LOCAL))
+}
+
+fn encode_local_rule(body: &mut Buffer, priority: u32) {
+    let mut header = [0; HEADER_LEN];
+    header[FAMILY_OFFSET] = libc::AF_INET as u8;
+    header[ACTION_OFFSET] = FR_ACT_TO_TBL;
+    body.raw(&header);
+    body.attribute(FRA_PRIORITY, &priority.to_ne_bytes());
+    body.attribute(FRA_TABLE, &u32::from(libc::RT_TABLE_LOCAL).to_ne_bytes());
 }
 
 fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
-    change_rule(&socket, libc::RTM_DELRULE, NO_FLAGS, selector, libc::ENOENT)?;
+    delete_rule(&socket, |body| selector.encode(body))?;
 
     // The rule for unmarked packets selects the main table, whose default route must remain.
     if selector == Selector::Unmarked {
@@ -157,17 +182,25 @@ fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     route::delete_from_table(&socket, Ipv4Net::default(), selector.table())
 }
 
+fn add_rule(socket: &Socket, encode: impl FnOnce(&mut Buffer)) -> io::Result<()> {
+    change_rule(socket, libc::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, encode, libc::EEXIST)
+}
+
+fn delete_rule(socket: &Socket, encode: impl FnOnce(&mut Buffer)) -> io::Result<()> {
+    change_rule(socket, libc::RTM_DELRULE, NO_FLAGS, encode, libc::ENOENT)
+}
+
 /// Adds or deletes a rule. `ignored_errno` indicates that the change was already applied and is
 /// treated as success.
 fn change_rule(
     socket: &Socket,
     kind: u16,
     flags: u16,
-    selector: Selector,
+    encode: impl FnOnce(&mut Buffer),
     ignored_errno: i32,
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(kind, flags | NLM_F_ACK, SINGLE_REQUEST, |body| selector.encode(body));
+    request.netlink_message(kind, flags | NLM_F_ACK, SINGLE_REQUEST, encode);
     socket.send(&request)?;
     match socket.wait_for_ack(SINGLE_REQUEST) {
         Err(error) if error.raw_os_error() == Some(ignored_errno) => Ok(()),

@@ -263,6 +263,7 @@ pub fn ingress_port(protocol: Protocol, published: u16, target: u16) -> IngressP
         local: false,
         service: "web".to_owned(),
         clients: None,
+        handover: None,
     }
 }
 
