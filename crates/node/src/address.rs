@@ -1,10 +1,11 @@
 //! Parses user-supplied addresses: an IP address or interface name with an optional port. `host`
-//! reads the host's addresses, `node` selects this node's among them, and `listen` binds the cluster
-//! port.
+//! reads the host's addresses, `node` selects this node's among them, `port` chooses the cluster
+//! port, and `listen` binds it.
 
 pub mod host;
 pub mod listen;
 pub mod node;
+pub mod port;
 
 use std::net::{IpAddr, SocketAddr};
 

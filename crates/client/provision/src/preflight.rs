@@ -6,6 +6,8 @@ use super::facts::Facts;
 
 /// Default TCP port for cluster management.
 pub const MANAGEMENT_PORT: u16 = 2377;
+/// TCP port on which every node of a Docker Swarm listens.
+const DOCKER_GOSSIP_PORT: u16 = 7946;
 /// Oldest supported kernel, as major and minor version.
 const MIN_KERNEL: (u32, u32) = (5, 12);
 /// Oldest glibc that the packages support.
@@ -18,7 +20,8 @@ const MAX_CLOCK_OFFSET: u64 = 300;
 /// Ports that the node will bind.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
-    pub management: u16,
+    /// TCP port for cluster management, or `None` if the daemon chooses a free one.
+    pub management: Option<u16>,
     /// UDP port for unencrypted traffic. Encrypted traffic uses the next port.
     pub data_path: u16,
 }
@@ -90,15 +93,22 @@ fn check_system(facts: &Facts) -> Vec<String> {
 
 fn check_ports(facts: &Facts, ports: Ports) -> Vec<String> {
     let mut problems = Vec::new();
-    if facts.tcp_ports.contains(&ports.management) {
-        problems.push(format!("TCP port {} is already in use", ports.management));
+    if let Some(port) = ports.management.filter(|port| facts.tcp_ports.contains(port)) {
+        problems.push(format!(
+            "TCP port {port} is already in use: choose another with --listen-addr, or omit the port"
+        ));
     }
 
     // A running daemon can hold the UDP ports itself.
     if !facts.is_running {
         let encrypted_port = ports.data_path.saturating_add(1);
         for port in facts.udp_ports.range(ports.data_path..=encrypted_port) {
-            problems.push(format!("UDP port {port} is already in use"));
+            // The kernel shares one socket between Docker's VXLAN devices and the node's.
+            let is_shared =
+                *port == ports.data_path && facts.tcp_ports.contains(&DOCKER_GOSSIP_PORT);
+            if !is_shared {
+                problems.push(format!("UDP port {port} is already in use"));
+            }
         }
     }
 
@@ -129,7 +139,21 @@ mod tests {
             ..Facts::default()
         };
         change(&mut facts);
-        find_problems(&facts, Ports { management: 2377, data_path: 4789 }, 100).join("\n")
+        find_problems(&facts, Ports { management: Some(2377), data_path: 4789 }, 100).join("\n")
+    }
+
+    #[test]
+    fn accepts_the_ports_of_docker_swarm() {
+        let mut facts = Facts {
+            tcp_ports: [2377, 7946].into(),
+            udp_ports: [4789, 7946].into(),
+            ..Facts::default()
+        };
+        let ports = Ports { management: None, data_path: 4789 };
+        assert!(check_ports(&facts, ports).is_empty());
+
+        facts.tcp_ports.clear();
+        assert_eq!(check_ports(&facts, ports), ["UDP port 4789 is already in use"]);
     }
 
     #[test]

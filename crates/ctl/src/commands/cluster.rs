@@ -12,6 +12,7 @@ mod join;
 mod join_token;
 mod leave;
 mod log_flags;
+mod port_note;
 mod rebalance;
 mod recover;
 mod remote_flags;
@@ -33,6 +34,7 @@ use crate::client::target::DaemonTarget;
 
 pub use edit::get_cluster;
 pub use join_token::{create_token, join_command, join_token};
+pub use port_note::port_note;
 use set_managers::SetManagersFlags;
 
 /// Cluster commands that are also available at the top level.

@@ -53,7 +53,7 @@ impl Membership {
             advertise: request.advertise_addr,
             data_path: request.data_path_addr,
         };
-        let mut settings = new_settings(&self.host, requested, request.data_path_port, &[])?;
+        let mut settings = new_settings(&self.host, requested, request.data_path_port, &[]).await?;
         settings.managers = vec![settings.advertise_addr.clone()];
 
         let cluster_id = id::random_id();
@@ -131,7 +131,8 @@ impl Membership {
         };
         let remotes: Vec<String> =
             request.remote_addrs.iter().map(|remote| with_default_port(remote)).collect();
-        let mut settings = new_settings(&self.host, requested, 0, &lookup_all(&remotes).await)?;
+        let mut settings =
+            new_settings(&self.host, requested, 0, &lookup_all(&remotes).await).await?;
 
         // Check the address before contacting a manager, so that a bind failure does not leave a
         // stale node in the cluster.
@@ -241,20 +242,32 @@ fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), C
 
 /// Builds the settings of a new member, using the daemon's flags for unspecified addresses. Port 0
 /// selects the default. Without any address, the route to one of `managers` determines it.
-fn new_settings(
+/// Without a cluster port, a free one is chosen and saved like a requested one.
+async fn new_settings(
     host: &Host,
     requested: RequestedAddresses,
     data_path_port: u32,
     managers: &[IpAddr],
 ) -> Result<Settings, Status> {
     let flags = RequestedAddresses::from_args(&host.args);
-    let unresolved = Settings {
+    let is_port_chosen = address::port::is_chosen(&requested, &flags);
+    let mut unresolved = Settings {
         data_path_port: data_path::resolve_port(data_path_port).map_err(invalid_argument)?,
         requested: requested.with_fallback(&flags),
         flags,
         ..Settings::default()
     };
-    address::node::resolve(&unresolved, &HostAddresses::read(managers)).map_err(invalid_argument)
+
+    let addresses = HostAddresses::read(managers);
+    if !is_port_chosen {
+        let listen = &mut unresolved.requested.listen;
+        let default = address::parse(listen, &addresses.assigned).map_err(invalid_argument)?;
+        let port = address::port::choose(default.ip()).await;
+        if port != default.port() {
+            *listen = address::port::with_port(listen, port);
+        }
+    }
+    address::node::resolve(&unresolved, &addresses).map_err(invalid_argument)
 }
 
 /// Checks the default address pools and the subnet size. A size of 0 selects the default.

@@ -12,7 +12,7 @@ use swarm_rpc::{InitRequest, ListNodesRequest};
 use swarm_spec::data_path;
 use tokio::time::{Instant, sleep};
 
-use super::{Availability, Role, join_command, unlock_key, update};
+use super::{Availability, Role, join_command, port_note, unlock_key, update};
 use crate::client::target::DaemonTarget;
 use crate::client::{Client, call, into_local_response};
 use crate::output;
@@ -98,6 +98,11 @@ impl InitFlags {
         Ok((response.node_id, autolock_enabled))
     }
 
+    async fn print_port_note(&self, client: &Client) -> Result<()> {
+        port_note::print(client, [&self.listen_addr, &self.advertise_addr]).await;
+        Ok(())
+    }
+
     /// Creates the cluster and prints instructions for joining it.
     async fn run_on_daemon(&self, client: &Client) -> Result<()> {
         let (node_id, autolock_enabled) = self.create_cluster(client).await?;
@@ -112,6 +117,7 @@ impl InitFlags {
              instructions.",
         )?;
 
+        self.print_port_note(client).await?;
         if self.force_new_cluster {
             warn_about_volumes(&node_id);
         }

@@ -81,8 +81,8 @@ impl JoinFlags {
         };
 
         let request = JoinRequest {
-            listen_addr: self.listen_addr,
-            advertise_addr: self.advertise_addr,
+            listen_addr: self.listen_addr.clone(),
+            advertise_addr: self.advertise_addr.clone(),
             data_path_addr: self.data_path_addr,
             remote_addrs: self.managers,
             token,
@@ -101,6 +101,8 @@ impl JoinFlags {
             swarm_api::NodeRole::Manager => Role::Manager,
             swarm_api::NodeRole::Worker => Role::Worker,
         };
-        Ok(output::line(format_args!("This node joined a swarm as a {}.", role.name()))?)
+        output::line(format_args!("This node joined a swarm as a {}.", role.name()))?;
+        super::port_note::print(client, [&self.listen_addr, &self.advertise_addr]).await;
+        Ok(())
     }
 }

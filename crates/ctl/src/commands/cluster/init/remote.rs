@@ -7,7 +7,7 @@ use swarm_client::config::ConfigError;
 use swarm_client::config::context::Context;
 use swarm_client::config::store::ContextStore;
 use swarm_client::ssh::Destination;
-use swarm_provision::{DESTINATION_LABEL, Facts, Host, MANAGEMENT_PORT, Packages, Ports};
+use swarm_provision::{DESTINATION_LABEL, Facts, Host, Packages, Ports};
 use swarm_spec::data_path;
 
 use super::InitFlags;
@@ -90,7 +90,8 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
         Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
         Err(error) => return Err(error.into()),
     }
-    print_summary(&prepared).await
+    print_summary(&prepared).await?;
+    flags.print_port_note(&prepared.client).await
 }
 
 /// Installs swarmd and creates the cluster, unless the host is already a manager. The caller
@@ -167,10 +168,7 @@ fn new_context(
 
 fn ports(flags: &InitFlags) -> Result<Ports> {
     let listen_port = flags.listen_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-    Ok(Ports {
-        management: listen_port.unwrap_or(MANAGEMENT_PORT),
-        data_path: data_path::resolve_port(flags.data_path_port)?,
-    })
+    Ok(Ports { management: listen_port, data_path: data_path::resolve_port(flags.data_path_port)? })
 }
 
 async fn print_summary(prepared: &Prepared) -> Result<()> {

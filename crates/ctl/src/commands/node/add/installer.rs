@@ -1,5 +1,6 @@
 //! The steps that turn one host into a node, and their cleanup in the cluster.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -69,7 +70,7 @@ impl Installer {
             packages,
             options,
             cluster_id: cluster.id,
-            ports: Ports { management: MANAGEMENT_PORT, data_path },
+            ports: Ports { management: None, data_path },
             manager_addrs,
             hostnames: Hostnames::new(&nodes),
             network: NetworkCheck::new(client, &nodes).await?,
@@ -133,7 +134,11 @@ impl Installer {
                 let node_id = self.join(host, token.insert(created)).await?;
 
                 status.set("verifying the network");
-                for warning in self.network.verify(&node_id, self.options.role).await? {
+                let port = cluster_port(&find(&self.client, &node_id).await?);
+                if let Some(note) = cluster::port_note(port) {
+                    status.print(format_args!("{note}"));
+                }
+                for warning in self.network.verify(&node_id, port, self.options.role).await? {
                     status.print(format_args!("warning: {warning}"));
                 }
                 node_id
@@ -208,4 +213,10 @@ impl Installer {
         }
         call!(self.client, remove_node, RemoveNodeRequest { node, force: true }).map(drop)
     }
+}
+
+/// Returns the TCP port that the node has chosen for cluster management.
+fn cluster_port(node: &Node) -> u16 {
+    let address = node.description.as_ref().map_or("", |description| &description.listen_addr);
+    address.parse::<SocketAddr>().map_or(MANAGEMENT_PORT, |address| address.port())
 }

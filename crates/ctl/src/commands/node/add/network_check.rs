@@ -52,8 +52,9 @@ impl NetworkCheck {
     }
 
     /// Fails if the node reaches no peer, or if a future manager is unreachable. Returns other
-    /// problems as warnings, because they can be caused by a peer or by NAT.
-    pub async fn verify(&self, node_id: &str, role: Role) -> Result<Vec<String>> {
+    /// problems as warnings, because they can be caused by a peer or by NAT. `port` is the node's
+    /// cluster port.
+    pub async fn verify(&self, node_id: &str, port: u16, role: Role) -> Result<Vec<String>> {
         let Some(network_id) = &self.network_id else {
             return Ok(vec!["the network was not verified: there is no ingress network".into()]);
         };
@@ -81,7 +82,8 @@ impl NetworkCheck {
         }
 
         if let Some(error) = probe_error {
-            let problem = format!("the managers cannot reach TCP port 2377 of this host: {error}");
+            let problem =
+                format!("the managers cannot reach TCP port {port} of this host: {error}");
             if role == Role::Manager {
                 bail!(problem);
             }
