@@ -15,7 +15,7 @@
 //! - [`image`], [`build`], [`frontend`]: image resolution, transfers and builds, and their
 //!   interface to the user.
 //! - [`upload`]: request bodies that are read from local files.
-//! - [`volume`]: the state of volume operations.
+//! - [`volume`], [`migration`]: the state of volume operations, and of moves from Docker Swarm.
 //! - [`doctor`]: cluster diagnostics.
 //! - [`engine`]: the Docker Engine API of any node.
 //!
@@ -121,6 +121,7 @@ mod error;
 pub mod frontend;
 pub mod image;
 pub mod log_tail;
+pub mod migration;
 pub mod operation;
 pub mod pages;
 pub mod rollout;

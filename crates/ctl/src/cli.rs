@@ -33,6 +33,7 @@ use crate::commands::inspect_any::InspectFlags;
 use crate::commands::lab::LabCommand;
 use crate::commands::man_pages::ManualFlags;
 use crate::commands::manifest::ManifestCommand;
+use crate::commands::migrate::MigrateCommand;
 use crate::commands::network::NetworkCommand;
 use crate::commands::node::NodeCommand;
 use crate::commands::notification::NotificationCommand;
@@ -69,6 +70,9 @@ enum Command {
     /// Manage the cluster, including upgrades, snapshots and recovery
     #[command(subcommand, name = "cluster", alias = "swarm")]
     ClusterGroup(ClusterGroupCommand),
+    /// Move the stacks of a Docker Swarm on the same hosts to this cluster
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(NodeCommand),
@@ -239,6 +243,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Manual(flags) => flags.run(Cli::definition()),
         Command::Cluster(command) => command.run(target).await,
         Command::ClusterGroup(command) => command.run(target).await,
+        Command::Migrate(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
         Command::Ui(flags) => flags.run(target).await,
         #[cfg(target_os = "linux")]
@@ -282,6 +287,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         | Command::Version(_)
         | Command::Cluster(_)
         | Command::ClusterGroup(_)
+        | Command::Migrate(_)
         | Command::Context(_)
         | Command::Ui(_)
         | Command::Completion(_)

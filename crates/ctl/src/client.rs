@@ -25,6 +25,9 @@ use crate::output;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of the checks before an upgrade.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Maximum duration of a request for which the leader queries Docker, which can take minutes to
+/// measure its volumes.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Connection to a daemon.
 #[derive(Clone)]
@@ -125,6 +128,12 @@ impl Client {
     /// Returns a client for requests that check all nodes before an upgrade.
     pub fn with_upgrade_timeout(&self) -> Self {
         Client { daemon: self.daemon.clone().with_attempt_timeout(UPGRADE_TIMEOUT), ..self.clone() }
+    }
+
+    /// Returns a client for requests for which the leader queries a Docker Swarm.
+    pub fn with_migration_timeout(&self) -> Self {
+        let daemon = self.daemon.clone().with_attempt_timeout(MIGRATION_TIMEOUT);
+        Client { daemon, ..self.clone() }
     }
 
     /// Returns the daemon's version and its node and cluster information.

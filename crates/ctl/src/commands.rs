@@ -18,6 +18,7 @@ pub mod inspect_any;
 pub mod lab;
 pub mod man_pages;
 pub mod manifest;
+pub mod migrate;
 pub mod network;
 pub mod node;
 pub mod notification;

@@ -117,6 +117,10 @@ pub struct Args {
     /// repeatable)
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub docker_api_tcp: Vec<PortArg>,
+    /// Socket of this host's Docker daemon, which only 'swarmctl migrate' uses
+    #[arg(long, env = "SWARMD_DOCKERD_SOCKET", value_name = "PATH")]
+    #[arg(default_value = "/run/docker.sock")]
+    pub dockerd_socket: PathBuf,
     /// Report experimental mode to Docker clients, without which the Docker CLI does not offer
     /// 'build --squash'
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false")]

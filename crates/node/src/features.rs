@@ -17,6 +17,7 @@ use swarm_history::History;
 use swarm_ingress::{Ingress, RemoteAcmeServer};
 use swarm_manager::Manager;
 use swarm_manager::feature::{Environment, Feature};
+use swarm_migration::Migration;
 use swarm_notifications::{HttpSender, Notifications, WebhookSender};
 use swarm_registry::{EngineRegistry, ImageRegistry, Registry};
 use swarm_trust::node_admission::{self, PolicyLocation};
@@ -40,6 +41,7 @@ pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>
         Box::new(Notifications::new(systems.webhooks)),
         Box::new(History::new(env)),
         Box::new(Upgrade::new(env, snapshot_dir)),
+        Box::new(Migration::default()),
     ]
 }
 

@@ -7,6 +7,7 @@
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
+//! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
 
 pub mod deployer;
@@ -17,6 +18,7 @@ pub mod form;
 pub mod git;
 pub mod history;
 pub mod list;
+pub mod migration;
 pub mod plan;
 pub mod source;
 pub mod source_diff;

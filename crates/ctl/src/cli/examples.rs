@@ -58,6 +58,23 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("what-if", &["swarmctl what-if node-down worker1"]),
     (
+        "migrate plan",
+        &[
+            "swarmctl migrate plan --from ssh://root@192.0.2.10",
+            "swarmctl migrate plan --write-compose ./stacks shop",
+        ],
+    ),
+    (
+        "migrate apply",
+        &[
+            "swarmctl migrate apply shop",
+            "swarmctl migrate apply --volume shop_data=worker1 --timeout 20m shop",
+        ],
+    ),
+    ("migrate status", &["swarmctl migrate status", "swarmctl migrate status --format json"]),
+    ("migrate undo", &["swarmctl migrate undo shop"]),
+    ("migrate finish", &["swarmctl migrate finish"]),
+    (
         "node add",
         &["swarmctl node add root@w1 root@w2", "swarmctl node add --role manager admin@m2"],
     ),

@@ -13,7 +13,7 @@ pub const GROUPS: [(&str, &str); 8] = [
     ("Service Commands", "stack service route network secret config volume backup-target"),
     (
         "Cluster Commands",
-        "init join join-token leave update node cluster notification plugin rebalance",
+        "init join join-token leave update node cluster migrate notification plugin rebalance",
     ),
     (
         "Monitoring Commands",

@@ -57,7 +57,10 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &DaemonTarget) -> A
         return arg.value_hint(ValueHint::AnyPath);
     }
 
-    let kinds = value_kinds(&value_name);
+    let kinds = match (parent, value_name.as_str()) {
+        ("migrate", "STACK") => &[Kind::DockerStack],
+        _ => value_kinds(&value_name),
+    };
     let names_new_object =
         arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
     if kinds.is_empty() || names_new_object {

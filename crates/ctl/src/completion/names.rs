@@ -34,6 +34,8 @@ pub enum Kind {
     Config,
     Container,
     Context,
+    /// Stack of a Docker Swarm on the same hosts, whether or not it has moved.
+    DockerStack,
     Image,
     Network,
     Node,
@@ -114,6 +116,13 @@ async fn fetch_names(kind: Kind, client: &Client) -> Result<Vec<String>> {
             get_cluster(client).await?.api_clients.into_iter().map(|client| client.name).collect()
         }
         Kind::Context => context_names()?,
+        Kind::DockerStack => {
+            let request = swarm_rpc::GetMigrationStatusRequest { include_docker: true };
+            let stacks = call!(client, get_migration_status, request)?.stacks;
+            // Docker's labels can be any text, which must not reach the shell.
+            let names = stacks.into_iter().map(|stack| stack.name);
+            names.filter(|name| swarm_api::name::validate_service(name).is_ok()).collect()
+        }
         Kind::Config => {
             object_names(&call!(client, list_configs, ListConfigsRequest::default())?.configs)
         }

@@ -28,6 +28,8 @@ use crate::server::bind_local;
 
 /// Group that may use the Docker API, if it exists on the host.
 const DOCKER_GROUP: &str = "docker";
+/// Exists until `docker swarm leave`, if Docker has its default data directory.
+const DOCKER_SWARM_STATE: &str = "/var/lib/docker/swarm/docker-state.json";
 /// Name of the socket keeper binary, located next to the daemon binary.
 const KEEPER_BINARY: &str = Request::BINARY;
 /// Name of the socket keeper's control socket in the task socket directory.
@@ -82,6 +84,16 @@ fn socket_specs(args: &Args) -> Vec<SocketSpec> {
     ];
 
     for arg in &args.docker_api_socket {
+        // After a reboot, this daemon can start before Docker has bound its socket.
+        if arg.path == args.dockerd_socket && Path::new(DOCKER_SWARM_STATE).exists() {
+            let path = arg.path.display();
+            tracing::warn!(
+                "not serving the Docker API on {path}, because the host is in a Docker Swarm: run \
+                 'docker swarm leave', or delete {DOCKER_SWARM_STATE} if Docker is gone"
+            );
+            continue;
+        }
+
         specs.push(SocketSpec {
             path: arg.path.clone(),
             access: arg.access,

@@ -7,18 +7,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use swarm_agent::doctor::Doctor;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::session_state::SessionState;
 use swarm_agent::{Agent, AgentConfig, NodeInfo, PeerService};
 use swarm_api::NodeRole;
+use swarm_api::id::IdBuf;
 use swarm_budget::Pool;
 use swarm_ca::{Credentials, Identity};
 use swarm_controller::clock::Clock;
 use swarm_manager::raft::discovery::AnnounceResult;
 use swarm_manager::{Manager, ManagerConfig, ManagerError, Mode, NodeStorage, StoreError};
-use swarm_overlay_net::NodeNet;
+use swarm_overlay_net::{NodeNet, PortHolder};
 use swarm_rpc::manager_discovery_server::ManagerDiscoveryServer;
 use swarm_rpc::node_engine_server::NodeEngineServer;
 use swarm_rpc::peer_server::PeerServer;
@@ -52,10 +53,11 @@ use crate::sops::SopsProcess;
 use crate::state::settings::{RequestedAddresses, Settings};
 
 /// Services available to other nodes even if this node is not a manager.
-const PEER_SERVICES: [&str; 6] = [
+const PEER_SERVICES: [&str; 7] = [
     "/swarm.v1.Peer/",
     "/swarm.v1.ManagerDiscovery/",
     "/swarm.v1.NodeEngine/",
+    "/swarm.v1.NodeMigration/",
     "/swarm.v1.NodeUpgrade/",
     "/swarm.v1.RegistryStorage/",
     "/swarm.v1.VolumeData/",
@@ -101,7 +103,7 @@ impl Member {
         }
 
         // The daemon must start without its address, so that `doctor` can report that.
-        let listener = bind(&settings, true)?;
+        let listener = bind(&settings, true).await?;
         let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
 
@@ -237,6 +239,7 @@ impl Member {
                 host.engine.clone(),
                 agent.session(),
             ))
+            .add_service(swarm_migration::node::server(self.migration_host()))
             .add_service(swarm_upgrade::node::server(&host.args.state_dir, agent.session()))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
 
@@ -262,6 +265,25 @@ impl Member {
             transfer_runtime: host.budgets.runtime(Pool::Transfer).clone(),
         };
         self.tracker.spawn(cancel.clone().run_until_cancelled_owned(reverse.run(accepted)));
+    }
+
+    /// Returns the resources for this node's part in a migration from Docker Swarm.
+    fn migration_host(&self) -> swarm_migration::node::Host {
+        let MemberInner { host, credentials, agent, cancel, .. } = &*self.inner;
+        swarm_migration::node::Host {
+            node_id: IdBuf::new(&credentials.identity().node_id),
+            engine: host.engine.clone(),
+            session: agent.session(),
+            assignments: agent.assignments(),
+            fetcher: agent.fetcher(),
+            networks: agent.networks().clone(),
+            dockerd_socket: host.args.dockerd_socket.clone(),
+            state_dir: host.state_dir.agent_dir(),
+            volume_program: host.volume_program.clone(),
+            transfer_runtime: host.budgets.runtime(Pool::Transfer).clone(),
+            tasks: self.tracker.clone(),
+            cancel: cancel.clone(),
+        }
     }
 
     /// Publishes the manager addresses and spawns the tasks that apply session updates, check
@@ -547,13 +569,23 @@ fn explain_start_failure(error: anyhow::Error, host: &Host) -> anyhow::Error {
 
 /// Binds the listener for other nodes.
 pub async fn bind_cluster_port(settings: &Settings) -> Result<TcpListener> {
-    bind(settings, false)
+    bind(settings, false).await
 }
 
-fn bind(settings: &Settings, may_be_missing: bool) -> Result<TcpListener> {
+async fn bind(settings: &Settings, may_be_missing: bool) -> Result<TcpListener> {
     let addr = &settings.listen_addr;
     let parsed = addr.parse().with_context(|| format!("invalid listen address {addr}"))?;
-    listen(parsed, may_be_missing).with_context(|| format!("failed to listen on {addr}"))
+    match listen(parsed, may_be_missing) {
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+            let holder = crate::address::port::holder(parsed).await;
+            let holder = holder.unwrap_or(PortHolder::Process(None));
+            bail!(
+                "failed to listen on {addr}: the port is already used by {holder}: stop it, or \
+                 choose another port with --listen-addr"
+            )
+        }
+        result => result.with_context(|| format!("failed to listen on {addr}")),
+    }
 }
 
 /// Returns `saved` with the addresses that the node should have now.

@@ -81,6 +81,7 @@ fn handle(cluster: &FakeCluster, path: &str, body: &[u8]) -> Response<Body> {
         }
         "Problems/ListProblems" => unary(swarm_rpc::ListProblemsResponse::default()),
         "Stacks/ListStacks" => unary(swarm_rpc::ListStacksResponse::default()),
+        "Migrations/GetMigrationStatus" => unary(swarm_rpc::GetMigrationStatusResponse::default()),
         "Watch/Watch" => streaming(cluster.watch()),
         "Logs/SubscribeLogs" => {
             drop(state);

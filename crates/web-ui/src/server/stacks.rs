@@ -20,7 +20,7 @@ use super::error::HttpError;
 use super::{Server, deploy, fragment_response};
 use crate::page::{self, Layout};
 use crate::session::User;
-use crate::stack::{self, Section, editor, follow, git, history, list, source, summary};
+use crate::stack::{self, Section, editor, follow, git, history, list, migration, source, summary};
 use crate::view::is_path_segment;
 
 /// Maximum size of the editor's form. Percent-encoding roughly doubles the size of YAML.
@@ -36,6 +36,7 @@ pub fn routes() -> Router<Server> {
         .route("/stacks/follow", get(follow_page).post(follow_repository))
         .route("/stack/{name}/{section}", get(section_page).post(run_action))
         .route("/panel/stacks", get(list_panel))
+        .route("/panel/migration", get(migration_panel))
         .route("/panel/status/{name}", get(status_panel))
         .route("/panel/stack/{name}", get(objects_panel))
         .route("/panel/stack/{name}/{section}", get(section_panel))
@@ -142,6 +143,10 @@ async fn list_panel(
     let client = user.connection.client();
     let cache = server.0.live_views.cache();
     Ok(fragment_response(list::panel(&client, cache, &user.permissions).await?))
+}
+
+async fn migration_panel(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {
+    Ok(fragment_response(migration::panel(&user.connection.client()).await?))
 }
 
 async fn status_panel(

@@ -82,6 +82,7 @@ async fn cookie_without_page_key_grants_read_only_access() {
         ("GET", "/stack/shop/source", "", false),
         ("GET", "/panel/stack/shop/source", "", true),
         ("GET", "/panel/stacks", "", true),
+        ("GET", "/panel/migration", "", true),
         ("POST", "/stack/shop/remove", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/audit", "", true),
         ("GET", "/panel/settings/web", "", true),

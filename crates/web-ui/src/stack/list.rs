@@ -9,7 +9,7 @@ use swarm_client::{CallError, Client, call};
 use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use super::summary::{failure_badge, health_badge};
-use super::{REFRESH_SECONDS, git};
+use super::{REFRESH_SECONDS, git, migration};
 use crate::cache::ClusterCache;
 use crate::cluster::ClusterState;
 use crate::cluster::stack_health::StackHealth;
@@ -28,6 +28,9 @@ pub fn page(permissions: &Permissions) -> Markup {
             }
         }
         div data-load="/panel/stacks" data-interval=(REFRESH_SECONDS) {}
+        @if permissions.is_admin() {
+            div data-load="/panel/migration" data-interval=(migration::REFRESH_SECONDS) {}
+        }
     }
 }
 

@@ -20,7 +20,20 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("docker-api", &["api", "support", "overlay-net", "engine", "client"]),
     ("web-ui", &["api", "support", "client"]),
     ("ctl", &["api", "support", "client", "web-ui"]),
-    ("features", &["api", "support", "raft-store", "manager", "engine", "agent", "client"]),
+    (
+        "features",
+        &[
+            "api",
+            "support",
+            "raft-store",
+            "manager",
+            "overlay-net",
+            "dns",
+            "engine",
+            "agent",
+            "client",
+        ],
+    ),
     (
         "node",
         &[

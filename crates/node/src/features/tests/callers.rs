@@ -13,8 +13,9 @@ use tower::ServiceExt;
 use super::*;
 
 /// Services that are served by the node instead of the manager.
-const NODE_SERVICES: [&str; 9] = [
+const NODE_SERVICES: [&str; 10] = [
     "NodeControl",
+    "NodeMigration",
     "NodeUpgrade",
     "Images",
     "Signatures",

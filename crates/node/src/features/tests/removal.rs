@@ -12,7 +12,7 @@ use super::*;
 const MISSING: &str = "build of swarmd does not include";
 
 /// One RPC of each feature.
-const RPCS: [(&str, &str); 8] = [
+const RPCS: [(&str, &str); 9] = [
     ("ingress", "/swarm.v1.Ingress/ListRoutes"),
     ("backup", "/swarm.v1.Backups/ListBackups"),
     ("trust", "/swarm.v1.Trust/ListTrustKeys"),
@@ -21,6 +21,7 @@ const RPCS: [(&str, &str); 8] = [
     ("notifications", "/swarm.v1.Notifications/ListNotificationTargets"),
     ("history", "/swarm.v1.History/ListEvents"),
     ("upgrade", "/swarm.v1.Upgrades/GetUpgrade"),
+    ("migration", "/swarm.v1.Migrations/GetMigrationStatus"),
 ];
 
 /// Deploys a stack whose service was edited with `change`.
