@@ -73,6 +73,7 @@ mod malicious_input;
 mod managed_plugins;
 mod membership;
 mod mesh;
+mod migration;
 mod monitoring;
 mod network;
 mod network_connect;

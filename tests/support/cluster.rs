@@ -105,7 +105,12 @@ impl Cluster {
 
     /// Creates hosts that have not joined a cluster.
     pub fn unjoined(hosts: u8) -> Self {
-        Self::start(&Options { managers: hosts, no_cluster: true, ..Options::default() })
+        Self::unjoined_with(hosts, &[])
+    }
+
+    /// Like [`Self::unjoined`], with additional flags of `lab up`, such as `--disk-size`.
+    pub fn unjoined_with(hosts: u8, lab_flags: &[&str]) -> Self {
+        Self::start(&Options { managers: hosts, no_cluster: true, lab_flags, ..Options::default() })
     }
 
     /// Like [`Self::new`], with the specified daemon log level.

@@ -33,6 +33,12 @@ pub fn etcd() -> PathBuf {
     build_archive("etcd", "tests/images/etcd.sh")
 }
 
+/// Returns the path of the archive of `traefik:test`, and builds it if necessary.
+pub fn traefik() -> PathBuf {
+    crate::find_tool("traefik");
+    build_archive("traefik", "tests/images/traefik.sh")
+}
+
 fn build_archive(name: &str, script: &str) -> PathBuf {
     // The threads of one process would share the temporary file.
     static BUILDING: Mutex<()> = Mutex::new(());

@@ -38,7 +38,7 @@ pub fn run(args: &[String]) -> Result<()> {
     );
     ensure!(setup::is_root()?, "baseline must be run as root to start a daemon in a lab");
 
-    tools::install(&["buf", "busybox"])?;
+    tools::install(&["buf", "busybox", "docker", "docker-engine", "iptables"])?;
     let bin_dir = match options.bin_dir {
         Some(bin_dir) => bin_dir,
         None => {

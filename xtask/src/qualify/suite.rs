@@ -43,6 +43,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "repositories", uses_seed: false, run: run_repositories },
     Suite { name: "clients", uses_seed: false, run: run_clients },
     Suite { name: "docker-lab", uses_seed: false, run: run_docker_lab },
+    Suite { name: "migration", uses_seed: false, run: run_migration },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
@@ -161,6 +162,12 @@ fn run_docker_lab(release: &Release, _: u64) -> Result<()> {
         test_command(release, "docker_lab::", &["docker", "docker-engine", "iptables"])?;
     // The test builds the image.
     process::run(command.env("SWARM_XTASK", std::env::current_exe()?))
+}
+
+fn run_migration(release: &Release, _: u64) -> Result<()> {
+    let mut tools = vec!["docker", "docker-engine", "docker-registry", "iptables"];
+    tools.extend(["fish", "postgresql", "ps", "ssh", "sshd", "sudo", "traefik"]);
+    run_tests(release, "migration::", &tools)
 }
 
 /// Runs the end-to-end tests whose names start with `prefix`.

@@ -14,7 +14,7 @@ use super::report::Report;
 use super::server::Server;
 use crate::compiler::Compiler;
 use crate::libtest::{RUN_FLAGS, TestBinary};
-use crate::{process, workspace};
+use crate::{process, setup, workspace};
 
 /// Name of the suite on the command line.
 pub const SUITE: &str = "e2e";
@@ -36,6 +36,10 @@ pub const CORE_TESTS: &[&str] = &[
     "teardown::",
     "update::",
 ];
+
+/// Prefix of the tests for which the server also gets [`DOCKER_TOOLS`].
+const MIGRATION_TESTS: &str = "migration::";
+const DOCKER_TOOLS: [&str; 2] = ["docker", "docker-engine"];
 
 /// Packages the binaries and runs the suite.
 pub fn run(args: &[String]) -> Result<()> {
@@ -65,6 +69,9 @@ pub fn run_on(package: &Path, prefixes: &[&str], pause: bool) -> Result<()> {
         server.run("test -e /sys/fs/cgroup/cgroup.controllers")?;
         server.upload(package)?;
         server.run("dpkg --install /srv/*.deb; systemctl is-active swarmd")?;
+        if tests.iter().any(|test| test.starts_with(MIGRATION_TESTS)) {
+            upload_docker(&server, &network.directory)?;
+        }
         upload_tests(&server, &binary, &network.directory)
     });
     if installed.is_ok() {
@@ -91,10 +98,33 @@ fn upload_tests(server: &Server, binary: &TestBinary, staging: &Path) -> Result<
     process::capture(Command::new("sh").arg(root.join("deploy/demo/busybox.sh")).arg(&archive))?;
     server.upload(&archive)?;
 
-    // The tests look for the image in the repository in which they were compiled.
-    let cached = root.join("target/images/busybox.tar");
-    let escaped = cached.to_string_lossy().replace('\'', r"'\''");
-    server.run(&format!("install -D /srv/busybox.tar '{escaped}'")).map(drop)
+    let cached = quote_in_repository("target/images/busybox.tar");
+    server.run(&format!("install -D /srv/busybox.tar {cached}")).map(drop)
+}
+
+/// Copies Docker to the server, and loads IPVS, with which the tests use Docker's routing mesh.
+fn upload_docker(server: &Server, staging: &Path) -> Result<()> {
+    setup::tools::install(&DOCKER_TOOLS)?;
+
+    let archive = staging.join("docker.tar");
+    let mut tar = Command::new("tar");
+    tar.current_dir(workspace::root().join("target/clients"));
+    process::capture(tar.arg("-cf").arg(&archive).args(DOCKER_TOOLS))?;
+    server.upload(&archive)?;
+    fs::remove_file(archive)?;
+
+    let clients = quote_in_repository("target/clients");
+    server.run(&format!("mkdir -p {clients}; tar -xf /srv/docker.tar -C {clients}"))?;
+
+    // Docker's load balancers inherit this setting from the initial network namespace, where a
+    // `dockerd` on a lab host does not enable it.
+    server.run("rm /srv/docker.tar; modprobe ip_vs; sysctl -w net.ipv4.ip_forward=1").map(drop)
+}
+
+/// Quotes a path for a shell. The tests look for files in the repository in which they were compiled.
+fn quote_in_repository(path: &str) -> String {
+    let path = workspace::root().join(path);
+    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }
 
 fn run_test(server: &Server, name: &str) -> Result<()> {
