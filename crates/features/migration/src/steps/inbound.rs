@@ -125,10 +125,16 @@ impl Attempt<'_> {
 
         let has_downtime = self.writers().next().is_some();
         let min_uptime = if has_downtime { MIN_UPTIME_DURING_DOWNTIME } else { MIN_UPTIME };
-        for service in services {
-            if Presence::of(&context.store.view(), &service.name) != Presence::Final {
+        self.wait_for_tasks_here(min_uptime).await
+    }
+
+    /// The later steps repeat this, so that a node that fails in the meantime does not end in success.
+    async fn wait_for_tasks_here(&self, min_uptime: Duration) -> StepResult {
+        for service in &self.migration.services {
+            let name = &service.name;
+            if Presence::of(&self.context.store.view(), name) == Presence::Interim(Form::Starting) {
                 let wanted = running_before(service);
-                cluster::wait_until_ready(context, &service.name, wanted, min_uptime).await?;
+                cluster::wait_until_ready(self.context, name, wanted, min_uptime).await?;
             }
         }
         Ok(())
@@ -146,6 +152,7 @@ impl Attempt<'_> {
     }
 
     async fn retire_on_docker(&mut self) -> StepResult {
+        self.wait_for_tasks_here(Duration::ZERO).await?;
         self.wait_for_drain()?;
         self.reshape(|service| Some(retired_form(service)), "stopping the services on Docker")
             .await?;

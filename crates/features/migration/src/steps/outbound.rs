@@ -108,9 +108,16 @@ impl Attempt<'_> {
         let form_of =
             |service: &MigratedService| (!spec::is_untouched(service)).then_some(Form::Starting);
         self.reshape(form_of, "starting the services on Docker").await?;
+        self.wait_for_tasks_on_docker()
+    }
 
-        for service in self.migration.services.iter().filter(|service| !spec::is_untouched(service))
-        {
+    /// The later steps repeat this, so that a node that fails in the meantime does not end in success.
+    fn wait_for_tasks_on_docker(&self) -> StepResult {
+        for service in &self.migration.services {
+            if self.source.form(&service.name) != Some(Form::Starting) {
+                continue;
+            }
+
             let running: Vec<_> = self.source.running_tasks(&service.name).collect();
             let required = running_before(service).min(self.capacity(service));
 
@@ -139,6 +146,8 @@ impl Attempt<'_> {
     }
 
     async fn switch_to_docker(&self) -> StepResult {
+        self.wait_for_tasks_on_docker()?;
+
         // Without a health check, Docker calls a task running before it serves. That is worth a delay
         // as long as the whole stack still serves here.
         if self.writers().next().is_none() && self.has_ports() && self.elapsed < MIN_UPTIME {
@@ -154,6 +163,7 @@ impl Attempt<'_> {
     }
 
     async fn retire_here(&self) -> StepResult {
+        self.wait_for_tasks_on_docker()?;
         self.wait_for_drain()?;
         self.retire_services(|_| true).await?;
 
