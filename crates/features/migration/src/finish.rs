@@ -109,7 +109,8 @@ fn check_unchanged(source: &Source, moved: &[&StackMigration]) -> Result<(), Api
         for service in &migration.services {
             let Some(current) = source.service(&service.name) else { continue };
             if spec::compare(service, Some(current), &migration.move_id) != Comparison::Expected {
-                let (name, stack) = (&service.name, migration.name());
+                let name = &service.name;
+                let stack = migration.name();
                 return Err(ApiError::Conflict(format!(
                     "service {name} was changed on Docker after its move: make sure that its tasks \
                      have written nothing that you need, and run 'swarmctl migrate apply --force \

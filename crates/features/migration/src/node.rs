@@ -16,4 +16,4 @@ mod volume;
 pub use host::Host;
 pub(crate) use image::UNNAMED_REPOSITORY;
 pub use service::server;
-pub(crate) use volume::find_obstacle;
+pub(crate) use volume::check_copyable;

@@ -9,7 +9,7 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{MigratedService, Secret, StackMigration, TaskState, Volume};
 use swarm_control::{ControlContext, dry_run};
-use swarm_docker_source::{AssessedStack, Assessment, SourceService, Target};
+use swarm_docker_source::{AssessedStack, Assessment, Docker, SourceService, Target};
 use swarm_raft_store::View;
 use swarm_rpc::migration_finding::Kind;
 use swarm_rpc::simulate_change_request::Change;
@@ -185,24 +185,33 @@ fn check_volumes(view: &View, stack: &mut AssessedStack) {
 /// Blocks a stack with a volume that its node would not copy, for a reason that no spec shows.
 async fn check_docker_volumes(source: &Source, stack: &mut AssessedStack) {
     for volume in stack.volumes.clone() {
+        // The assessment has blocked the stack already if the host is missing.
         let Some(host) = source.hosts.get(&volume.docker_node_id) else { continue };
-        if let Some(obstacle) = node::find_obstacle(&host.dockerd(), &volume.name).await {
+
+        if let Some(obstacle) = find_obstacle(source, &host.dockerd(), &volume.name).await {
             let message = format!("node {}: {}", host.name(), sanitized(&obstacle));
             add_finding(stack, Kind::Blocker, format!("volume {}", volume.name), message, "");
         }
+    }
+}
 
-        // If Docker fails here, the copy reports that before anything stops.
-        let users = host.dockerd().running_containers(&[("volume", &volume.name)]).await;
-        for container in users.unwrap_or_default() {
-            if source.snapshot.tasks.iter().all(|task| task.container_id != container.id) {
-                let name = sanitized(&container.name);
-                let message =
-                    format!("the standalone container {name} on node {} uses it", host.name());
-                let object = format!("volume {}", volume.name);
-                add_finding(stack, Kind::Blocker, object, message, "stop that container");
-            }
+/// Returns the reason why a volume cannot be copied. An error from Docker is such a reason, because
+/// a backup container that went unnoticed would block the copy after the database has stopped.
+async fn find_obstacle(source: &Source, docker: &Docker, name: &str) -> Option<String> {
+    if let Err(error) = node::check_copyable(docker, name).await {
+        return Some(error.to_string());
+    }
+
+    let users = match docker.running_containers(&[("volume", name)]).await {
+        Ok(users) => users,
+        Err(error) => return Some(error.to_string()),
+    };
+    for container in users {
+        if source.snapshot.tasks.iter().all(|task| task.container_id != container.id) {
+            return Some(format!("the standalone container {} uses it: stop it", container.name));
         }
     }
+    None
 }
 
 /// Deploys the stack in a copy of the cluster, and blocks it if that fails.
@@ -333,7 +342,8 @@ fn reserve_space(
         match size {
             Some(size) if size <= free => *free -= size,
             Some(size) => {
-                let (size, free) = (size / 1_000_000, *free / 1_000_000);
+                let size = size / 1_000_000;
+                let free = *free / 1_000_000;
                 let message = format!(
                     "not enough disk space: it has {size} MB, and node {node} has {free} MB for it"
                 );

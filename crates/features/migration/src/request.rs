@@ -192,7 +192,8 @@ fn redirect(
 ) -> Result<Option<StackMigration>, ApiError> {
     let is_halted = !migration.changed_service.is_empty();
     if is_halted && !force {
-        let (stack, service) = (migration.name(), &migration.changed_service);
+        let stack = migration.name();
+        let service = &migration.changed_service;
         return Err(ApiError::Conflict(format!(
             "the migration of stack {stack} has stopped, because service {service} was changed on \
              Docker: make sure that its tasks have written nothing that you need, and repeat the \

@@ -182,7 +182,8 @@ pub(crate) fn forget_tasks(source: &Source, migration: &mut StackMigration) {
     for service in &mut migration.services {
         let mut tasks = Vec::new();
         for task in new_tasks(source, service) {
-            let (id, container_id) = (task.id.clone(), task.container_id.clone());
+            let id = task.id.clone();
+            let container_id = task.container_id.clone();
             tasks.push(DockerTask { id, container_id, ..DockerTask::default() });
         }
         service.docker_tasks.extend(tasks);

@@ -10,7 +10,7 @@ use tonic::Status;
 
 /// A failure, with a message for users.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NodeError {
+pub(crate) enum NodeError {
     /// A retry cannot succeed.
     #[error("{0}")]
     Permanent(String),

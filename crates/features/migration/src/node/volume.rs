@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-pub(crate) use self::directories::find_obstacle;
+pub(crate) use self::directories::check_copyable;
 use self::job::{ABANDON_TIMEOUT, Failure, Job};
 use self::ledger::Ledger;
 use super::Host;

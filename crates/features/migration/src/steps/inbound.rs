@@ -40,7 +40,8 @@ impl Attempt<'_> {
             return Ok(());
         }
 
-        let (context, source) = (self.context, self.source);
+        let context = self.context;
+        let source = self.source;
         let assessment = plan::assess(&context.store.view(), source, &Default::default());
         let name = self.migration.name();
         let Some(stack) = assessment.stacks.iter().find(|stack| stack.plan.name == name) else {

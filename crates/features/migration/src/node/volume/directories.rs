@@ -104,17 +104,13 @@ impl Users {
     }
 }
 
-/// Returns the reason why Docker's volume cannot be copied, if that is known. The plan reports it.
-pub(crate) async fn find_obstacle(docker: &Docker, name: &str) -> Option<String> {
-    let checked = match check_docker(docker).await {
-        Ok(()) => docker_volume(docker, name).await,
-        Err(error) => Err(error),
-    };
+/// Fails unless Docker's volume is known to exist and to be copyable.
+pub(crate) async fn check_copyable(docker: &Docker, name: &str) -> Result<(), NodeError> {
+    check_docker(docker).await?;
 
-    match checked {
-        Ok(None) => Some("it does not exist there".to_owned()),
-        Err(NodeError::Permanent(message)) => Some(message),
-        Ok(Some(_)) | Err(NodeError::Transient(_)) => None,
+    match docker_volume(docker, name).await? {
+        Some(_) => Ok(()),
+        None => Err(NodeError::permanent("it does not exist there")),
     }
 }
 
