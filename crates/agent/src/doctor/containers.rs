@@ -1,6 +1,9 @@
 //! Checks name resolution and reachability from inside containers. One container per network checks
 //! every name, virtual IP and local task in the network, and a sample of the tasks on each other
 //! node. The remaining containers only resolve their own service name.
+//!
+//! The checks take seconds, during which tasks can stop. A failure therefore counts only if the
+//! assignments still have its target afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,10 +19,9 @@ use swarm_overlay_net::find_unreachable;
 use swarm_problem::{Kind, Object, Report, Severity};
 
 use super::path_monitor::PathMonitor;
-use super::policy;
 use super::summary::{MAX_LISTED, abbreviate};
+use super::{Doctor, policy};
 use crate::assignment::Assignments;
-use crate::networks::Networks;
 
 /// Timeout for a response from the local resolver.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,11 +47,13 @@ pub(super) const TASKS_UNREACHABLE: Kind = Kind::new(
     "A container cannot reach other tasks on its network.",
 );
 
+/// A DNS name, and the addresses that it must resolve to.
+type Record = (String, BTreeSet<Ipv4Addr>);
+
 /// Names and addresses to check from one container.
 #[derive(Debug, Default)]
 struct PlannedChecks {
-    /// DNS names, each with the addresses that it must resolve to.
-    names: Vec<(String, BTreeSet<Ipv4Addr>)>,
+    names: Vec<Record>,
     addresses: Vec<Ipv4Addr>,
 }
 
@@ -59,8 +63,8 @@ type TasksByNode<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 /// Checks that failed in one container.
 #[derive(Debug, Default)]
 struct Failures {
-    /// DNS names, each with the reason for the failure.
-    names: Vec<(String, String)>,
+    /// The reason for the failure of each expected record.
+    names: BTreeMap<Record, String>,
     addresses: BTreeSet<Ipv4Addr>,
 }
 
@@ -71,18 +75,16 @@ impl Failures {
 }
 
 /// Runs the checks in the network namespace of every local task.
-pub(super) async fn check(
-    networks: &Networks,
-    monitor: &PathMonitor,
-    assignments: &Assignments,
-    local_id: &Id<Node>,
-) -> Report {
+pub(super) async fn check(node: &Doctor) -> Report {
+    let Doctor { networks, path_monitor: monitor, node_id: local_id, .. } = node;
+    let assignments = &applied_assignments(node);
     let local_tasks: BTreeSet<IdBuf<Task>> = networks.sandbox_ids().await.into_iter().collect();
 
     let mut report = Report::default();
     let mut checked_networks = BTreeSet::new();
     let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
-    for task in assignments.tasks.values().filter(|task| local_tasks.contains(task.id())) {
+    let running = assignments.tasks.values().filter(|task| task.should_run());
+    for task in running.filter(|task| local_tasks.contains(task.id())) {
         let checks = plan_checks(assignments, monitor, task, local_id, &mut checked_networks);
         // Each call adds one to the number of checks of that kind, which the report displays.
         for _ in &checks.names {
@@ -101,10 +103,13 @@ pub(super) async fn check(
             (task, failures)
         }
     });
-    let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
-    while let Some((task, failures)) = results.next().await {
+    let probes = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
+    let results: Vec<_> = probes.collect().await;
+
+    let current = applied_assignments(node);
+    for (task, failures) in results {
         match failures {
-            Ok(failures) => add_problems(assignments, &task, failures, &mut report),
+            Ok(failures) => add_problems(&current, &task, failures, &mut report),
             // The container exited after it was listed.
             Err(error) => {
                 tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
@@ -113,6 +118,12 @@ pub(super) async fn check(
     }
 
     report
+}
+
+/// Returns the current assignments as the node's resolver sees them.
+fn applied_assignments(node: &Doctor) -> Assignments {
+    let assignments = node.current_assignments();
+    node.networks.unreachable().for_dns(&assignments).into_owned()
 }
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later
@@ -170,10 +181,7 @@ fn plan_checks(
 
 /// Returns the service's DNS name in the network and its expected addresses, or `None` if the
 /// answer cannot be predicted.
-fn expected_record(
-    network: &NetworkAssignment,
-    endpoint: &EndpointAssignment,
-) -> Option<(String, BTreeSet<Ipv4Addr>)> {
+fn expected_record(network: &NetworkAssignment, endpoint: &EndpointAssignment) -> Option<Record> {
     // The name of a removed service may already belong to another service.
     if endpoint.pending_delete {
         return None;
@@ -251,10 +259,10 @@ impl PlannedChecks {
                         format_addresses(&actual),
                         format_addresses(&expected)
                     );
-                    failures.names.push((name, reason));
+                    failures.names.insert((name, expected), reason);
                 }
                 Err(error) => {
-                    failures.names.push((name, format!("no response: {error}")));
+                    failures.names.insert((name, expected), format!("no response: {error}"));
                     // With a timeout for each name, the probe would not finish to report any.
                     if start.elapsed() >= TIMEOUT {
                         break;
@@ -279,14 +287,13 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
+/// Reports the failures of `task` whose targets are in `assignments`.
 fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, report: &mut Report) {
-    let from = format!("from task {}", task.full_name());
-    for (name, reason) in &failures.names {
-        let remedy =
-            "if the problem persists, restart swarmd on this node; containers keep running";
-        let object = Object::named("DNS name", name);
-        report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
+    // A task that is stopping loses its network at any moment.
+    if !assignments.tasks.get(task.id()).is_some_and(|task| task.should_run()) {
+        return;
     }
+    let from = format!("from task {}", task.full_name());
 
     // Group by network and node, because packet loss between two nodes affects every task on the
     // remote node.
@@ -297,7 +304,17 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
             continue;
         }
 
-        if failures.is_unreachable(&endpoint.virtual_ip) {
+        if let Some(record) = expected_record(network, endpoint)
+            && let Some(reason) = failures.names.get(&record)
+        {
+            let remedy =
+                "if the problem persists, restart swarmd on this node; containers keep running";
+            let object = Object::named("DNS name", &record.0);
+            report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
+        }
+
+        let has_ready_task = ready_backends(endpoint).next().is_some();
+        if has_ready_task && failures.is_unreachable(&endpoint.virtual_ip) {
             let name = format!("{} of service {}", endpoint.virtual_ip, endpoint.service_name);
             let object = Object::named("virtual IP", name);
             let remedy = "check that the service's tasks are running: swarmctl service ps";
@@ -360,6 +377,8 @@ fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, repo
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::{NetworkAttachment, TaskState};
+
     use super::*;
 
     fn backends(nodes: u8, tasks_per_node: u8) -> Vec<Backend> {
@@ -371,6 +390,49 @@ mod tests {
         (0..nodes)
             .flat_map(|node| (0..tasks_per_node).map(move |task| backend(node, task)))
             .collect()
+    }
+
+    /// Returns the codes for a client that could neither resolve nor reach the only task of `db`.
+    fn codes(client_state: TaskState, backend_address: Option<&str>) -> Vec<String> {
+        let client = Task {
+            id: "client".into(),
+            desired_state: client_state.into(),
+            networks: vec![NetworkAttachment { network_id: "n".into(), ..Default::default() }],
+            ..Task::default()
+        };
+        let backend =
+            |address: &str| Backend { address: address.into(), ready: true, ..Backend::default() };
+        let endpoint = EndpointAssignment {
+            service_name: "db".into(),
+            network_id: "n".into(),
+            backends: backend_address.map(backend).into_iter().collect(),
+            ..EndpointAssignment::default()
+        };
+        let network = NetworkAssignment { name: "net".into(), ..NetworkAssignment::default() };
+        let assignments = Assignments {
+            tasks: [("client".into(), Arc::new(client.clone()))].into(),
+            networks: [("n".into(), Arc::new(network))].into(),
+            endpoints: [("e".into(), Arc::new(endpoint))].into(),
+            ..Assignments::default()
+        };
+
+        let addresses = BTreeSet::from([Ipv4Addr::new(10, 0, 0, 2)]);
+        let record = ("db.net".to_owned(), addresses.clone());
+        let failures = Failures { names: [(record, "no response".to_owned())].into(), addresses };
+
+        let mut report = Report::default();
+        add_problems(&assignments, &client, failures, &mut report);
+        report.problems.into_iter().map(|problem| problem.code).collect()
+    }
+
+    #[test]
+    fn ignores_the_failures_of_tasks_that_have_stopped_during_the_checks() {
+        let unchanged = codes(TaskState::Running, Some("10.0.0.2"));
+        assert_eq!(unchanged, ["dns-lookup-failed", "tasks-unreachable"]);
+
+        assert!(codes(TaskState::Running, None).is_empty(), "target has stopped");
+        assert!(codes(TaskState::Running, Some("10.0.0.3")).is_empty(), "target was replaced");
+        assert!(codes(TaskState::Shutdown, Some("10.0.0.2")).is_empty(), "client is stopping");
     }
 
     #[test]

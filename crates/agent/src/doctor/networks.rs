@@ -52,11 +52,7 @@ impl Probe<Doctor> for Connectivity {
 
             // Probe the paths first, because `containers::check` skips unreachable nodes.
             report.merge(paths::check(node, &assignments).await);
-            let local_id = &node.node_id;
-            let for_dns = node.networks.unreachable().for_dns(&assignments);
-            report.merge(
-                containers::check(&node.networks, &node.path_monitor, &for_dns, local_id).await,
-            );
+            report.merge(containers::check(node).await);
             report
         })
     }

@@ -47,19 +47,22 @@ impl Probe<Doctor> for PublishedPorts {
     }
 
     fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
-        Box::pin(async move {
-            let mut assignments = node.current_assignments();
-            if super::paths::is_translated(node) {
-                Arc::make_mut(&mut assignments).peers.clear();
-            }
-            check(&assignments, &node.node_id, &node.node_info.data_path_addr).await
-        })
+        Box::pin(check(node))
     }
 }
 
-async fn check(assignments: &Assignments, local_id: &Id<Node>, local_address: &str) -> Report {
+/// Returns the ports that the node has to check now.
+fn current_ports(node: &Doctor) -> Vec<PublishedPort> {
+    let mut assignments = node.current_assignments();
+    if super::paths::is_translated(node) {
+        Arc::make_mut(&mut assignments).peers.clear();
+    }
+    expected_open_ports(&assignments, &node.node_id, &node.node_info.data_path_addr)
+}
+
+async fn check(node: &Doctor) -> Report {
     let mut report = Report::default();
-    let ports = expected_open_ports(assignments, local_id, local_address);
+    let ports = current_ports(node);
     for _ in &ports {
         report.count("published ports");
     }
@@ -73,9 +76,15 @@ async fn check(assignments: &Assignments, local_id: &Id<Node>, local_address: &s
         };
         Some((port, reason))
     });
-    let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
-    while let Some(outcome) = attempts.next().await {
-        let Some((port, reason)) = outcome else { continue };
+    let attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
+    let outcomes: Vec<_> = attempts.collect().await;
+
+    // The last task of a service can have stopped during an attempt.
+    let still_expected = current_ports(node);
+    for (port, reason) in outcomes.into_iter().flatten() {
+        if !still_expected.contains(&port) {
+            continue;
+        }
         let PublishedPort { addr, node_name, service, target_port } = port;
 
         let cause = format!("published port {addr} of {node_name}: {reason}");

@@ -17,7 +17,6 @@ use tokio::time::timeout;
 use super::ports::{CONNECT_TIMEOUT, MAX_CONCURRENCY};
 use super::{Doctor, policy};
 use crate::assignment::Assignments;
-use crate::networks::Networks;
 
 /// Maximum number of connection attempts, which bounds the duration of the check.
 const MAX_TARGETS: usize = 256;
@@ -36,13 +35,14 @@ impl Probe<Doctor> for RoutePorts {
     }
 
     fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
-        Box::pin(async move { check(&node.networks, &node.current_assignments()).await })
+        Box::pin(check(node))
     }
 }
 
-async fn check(networks: &Networks, assignments: &Assignments) -> Report {
+async fn check(node: &Doctor) -> Report {
+    let assignments = &node.current_assignments();
     let mut report = Report::default();
-    let Some(namespace) = networks.ingress_namespace(assignments) else { return report };
+    let Some(namespace) = node.networks.ingress_namespace(assignments) else { return report };
 
     let mut attempts = Vec::new();
     for service in assignments.http.services.values() {
@@ -67,7 +67,10 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
     let mut attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     while let Some((service, address, outcome)) = attempts.next().await {
         report.count("route ports");
-        if let Err(error) = outcome {
+        // The task can have stopped during the attempt.
+        if let Err(error) = outcome
+            && is_backend(&node.current_assignments(), address)
+        {
             let remedy = format!(
                 "check that the tasks listen on port {} on all addresses, or correct the port of \
                  the route",
@@ -79,6 +82,12 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
         }
     }
     report
+}
+
+fn is_backend(assignments: &Assignments, address: SocketAddrV4) -> bool {
+    let address = address.ip().to_string();
+    let mut backends = assignments.http.services.values().flat_map(|service| &service.backends);
+    backends.any(|backend| backend.address == address)
 }
 
 /// Returns the addresses to connect to: one task of the service, preferably on this node, combined
