@@ -16,15 +16,18 @@
 //! All functions perform blocking I/O.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statvfs::statvfs;
+use parking_lot::Mutex;
 use swarm_git::Repository;
 use swarm_git::limits::{MAX_CHECKOUT_BYTES, tmpfs_options};
 
@@ -37,7 +40,7 @@ const MAX_CHECKOUTS: usize = 32;
 const MEMORY_DIVISOR: u64 = 8;
 /// Kernel memory for the inode and the directory entry of a file, in bytes.
 const BYTES_PER_FILE: u64 = 1024;
-/// Time after which an unused checkout is deleted. Its stack may be gone, or have another leader.
+/// Time after which an unused checkout is deleted. Its stack may have another leader.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(4 * 24 * 3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -46,6 +49,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 pub struct CheckoutCache {
     dir: PathBuf,
     max_bytes: u64,
+    /// The paths of the checkouts of the followed stacks. `None` until these are known.
+    followed: Arc<Mutex<Option<BTreeSet<PathBuf>>>>,
 }
 
 /// The exclusive use of a checkout. Dropping it deletes the files, unless [`Self::keep`] was called.
@@ -70,7 +75,7 @@ impl CheckoutCache {
         }
 
         let total_bytes = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total());
-        Ok(Self { dir, max_bytes: total_bytes / MEMORY_DIVISOR })
+        Ok(Self { dir, max_bytes: total_bytes / MEMORY_DIVISOR, followed: Arc::default() })
     }
 
     /// Deletes expired checkouts until dropped. Does not block.
@@ -81,6 +86,13 @@ impl CheckoutCache {
             // A panic has already been logged, and the next round repeats the work.
             let _ = tokio::task::spawn_blocking(move || cache.trim(SystemTime::now())).await;
         }
+    }
+
+    /// Deletes the checkouts of all other stacks. One that is in use is deleted afterwards.
+    pub fn retain(&self, stacks: &BTreeSet<String>) {
+        let paths = stacks.iter().map(|stack| self.idle_dir(stack)).collect();
+        *self.followed.lock() = Some(paths);
+        self.trim(SystemTime::now());
     }
 
     /// Deletes the checkouts that have expired at `now`, and the least recently used ones that exceed
@@ -100,7 +112,8 @@ impl CheckoutCache {
         let mut free_bytes = self.max_bytes;
         for (position, (used_at, path)) in checkouts.into_iter().enumerate() {
             let size = memory_usage(&path.join(MOUNT_POINT));
-            if position < MAX_CHECKOUTS && size <= free_bytes && used_at + MAX_IDLE_TIME > now {
+            let is_needed = used_at + MAX_IDLE_TIME > now && self.is_followed(&path);
+            if is_needed && position < MAX_CHECKOUTS && size <= free_bytes {
                 free_bytes -= size;
             } else if let Ok(busy_dir) = self.claim(&path) {
                 delete(&busy_dir);
@@ -113,7 +126,7 @@ impl CheckoutCache {
         // A client that changes the URL or the credentials may have no access to the earlier files.
         let source = Repository { git_ref: String::new(), ..repository.clone() };
         let source = hash(&serde_json::to_vec(&source)?);
-        let idle_dir = self.dir.join(hash(stack.as_bytes()));
+        let idle_dir = self.idle_dir(stack);
 
         if let Ok(busy_dir) = self.claim(&idle_dir) {
             let workspace = self.workspace(busy_dir, idle_dir.clone(), true);
@@ -130,6 +143,14 @@ impl CheckoutCache {
         let options = tmpfs_options(MAX_CHECKOUT_BYTES);
         mount(Some("tmpfs"), &workspace.path(), Some("tmpfs"), flags, Some(options.as_str()))?;
         Ok(workspace)
+    }
+
+    fn idle_dir(&self, stack: &str) -> PathBuf {
+        self.dir.join(hash(stack.as_bytes()))
+    }
+
+    fn is_followed(&self, idle_dir: &Path) -> bool {
+        self.followed.lock().as_ref().is_none_or(|paths| paths.contains(idle_dir))
     }
 
     fn workspace(&self, busy_dir: PathBuf, idle_dir: PathBuf, is_reused: bool) -> Workspace {

@@ -1,5 +1,6 @@
 //! The daemon's interface to `swarmd-stack`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -57,6 +58,13 @@ impl StackHelper {
     #[must_use]
     pub fn with_cache(self, cache: CheckoutCache) -> Self {
         Self { cache: Some(cache), ..self }
+    }
+
+    /// Deletes the cached checkouts of all other stacks. See [`CheckoutCache::retain`].
+    pub async fn retain_checkouts(&self, stacks: BTreeSet<String>) {
+        let Some(cache) = self.cache.clone() else { return };
+        // A panic has already been logged, and the checkouts expire eventually.
+        let _ = tokio::task::spawn_blocking(move || cache.retain(&stacks)).await;
     }
 
     /// Returns the converter for in-memory files.

@@ -11,6 +11,7 @@ use swarm_raft_store::View;
 use swarm_rpc::gitops_server::GitopsServer;
 use tokio::sync::watch;
 
+use crate::cleanup::CheckoutCleanup;
 use crate::rpc::GitopsService;
 use crate::{SyncController, Syncer, metrics, problems};
 
@@ -37,6 +38,10 @@ impl Feature for Gitops {
 
     fn add_services(&self, core: &Core, services: &mut Services) {
         services.add_forwarded(GitopsServer::new(GitopsService { context: core.context.clone() }));
+    }
+
+    fn add_manager_controllers(&self, _: &Core, controllers: &mut Controllers) {
+        controllers.add(CheckoutCleanup { syncer: self.syncer.clone() });
     }
 
     fn add_leader_controllers(&self, _: &Core, term: &Term, controllers: &mut Controllers) {

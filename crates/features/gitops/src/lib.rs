@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod authorize;
+mod cleanup;
 mod controller;
 mod feature;
 mod follow;

@@ -1,5 +1,7 @@
 //! The interface through which a sync reads a repository, so that a simulation can replace it.
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use swarm_client::build::ContextSource;
 use swarm_stack_source::{ConvertedStack, LoadOptions, Repository, SourceError, StackHelper};
@@ -22,6 +24,9 @@ pub trait StackSource: Send + Sync + 'static {
         commit: &'a str,
         options: &'a LoadOptions,
     ) -> BoxFuture<'a, Result<LoadedCommit, SourceError>>;
+
+    /// Deletes the files that were kept for all other stacks.
+    fn retain(&self, stacks: BTreeSet<String>) -> BoxFuture<'_, ()>;
 }
 
 impl StackSource for StackHelper {
@@ -42,5 +47,9 @@ impl StackSource for StackHelper {
             let (stack, checkout) = StackHelper::load(self, repository, commit, options).await?;
             Ok((stack, Box::new(checkout) as Box<dyn ContextSource>))
         })
+    }
+
+    fn retain(&self, stacks: BTreeSet<String>) -> BoxFuture<'_, ()> {
+        Box::pin(self.retain_checkouts(stacks))
     }
 }

@@ -91,7 +91,7 @@ pub(crate) enum Outcome {
 
 /// Resources that the syncs of all stacks share.
 pub struct Syncer {
-    source: Box<dyn StackSource>,
+    pub(crate) source: Box<dyn StackSource>,
     clients: ClientFactory,
     admin: Client,
     builds: Semaphore,

@@ -1,6 +1,8 @@
 //! A Git repository with a linear history. Each commit declares one service, whose image has the
 //! commit's ID as its tag. The IDs are consecutive numbers, so they sort by age.
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_client::build::LocalContexts;
@@ -41,6 +43,11 @@ impl StackSource for ExternalClient {
             let loaded: LoadedCommit = (stack, Box::new(LocalContexts));
             Ok(loaded)
         })
+    }
+
+    /// The simulation keeps no files.
+    fn retain(&self, _: BTreeSet<String>) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
     }
 }
 

@@ -195,3 +195,18 @@ async fn damaged_foreign_and_expired_checkouts_are_discarded() {
     node.open().trim(after_days(5));
     assert!(node.checkouts().is_empty());
 }
+
+#[tokio::test]
+#[ignore = "needs root, git"]
+async fn checkout_of_a_removed_stack_is_deleted() {
+    let origin = Origin::new();
+    origin.commit(&PROJECT);
+    let node = Node::new();
+    node.load(&origin.repository("public", "")).await;
+
+    let cache = node.open();
+    cache.retain(&["blog".to_owned(), "shop".to_owned()].into());
+    assert_eq!(node.checkouts().len(), 1);
+    cache.retain(&["blog".to_owned()].into());
+    assert!(node.checkouts().is_empty());
+}
