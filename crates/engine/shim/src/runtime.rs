@@ -332,36 +332,6 @@ fn close_stdio() -> Result<(), OperationError> {
     Ok(())
 }
 
-/// Releases code pages that were only needed for setup or exec. They are reloaded from the page
-/// cache on demand. Mappings after the code segment contain relocated data and must be retained.
-fn release_code_pages() {
-    let Ok(exe) = std::env::current_exe() else { return };
-    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-
-    for line in maps.lines().filter(|line| line.ends_with(&*exe.to_string_lossy())) {
-        // The executable is mapped as read-only data, then code, then data that was relocated.
-        let is_code = line.contains(" r-xp ");
-        let is_read_only_data = line.contains(" r--p ");
-        if !is_code && !is_read_only_data {
-            return;
-        }
-        let Some((start, end)) = mapping_range(line) else { return };
-
-        // SAFETY: read-only private file mappings up to the code segment are unmodified, so dropped
-        // pages are reloaded intact on the next access.
-        unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
-        if is_code {
-            return;
-        }
-    }
-}
-
-/// Parses the `START-END` addresses at the start of a line of `/proc/self/maps`.
-fn mapping_range(line: &str) -> Option<(usize, usize)> {
-    let (start, end) = line.split(' ').next()?.split_once('-')?;
-    Some((usize::from_str_radix(start, 16).ok()?, usize::from_str_radix(end, 16).ok()?))
-}
-
 /// Creates a failure with code 0, which indicates a runtime error rather than a command that cannot
 /// be executed.
 fn failure(error: impl Display) -> Failure {

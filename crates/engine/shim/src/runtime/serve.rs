@@ -54,10 +54,6 @@ const TERMINAL_DRAIN_READS: usize = 64;
 /// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Delay between an operation and the release of its code pages. An immediate release would compete
-/// with the operation's last steps, and a request that follows at once would reload the pages.
-const RELEASE_DELAY: Duration = Duration::from_millis(100);
-
 /// Error reported for a container that was killed because its lease expired.
 const LEASE_EXPIRED: &str = "lease expired";
 
@@ -101,8 +97,6 @@ struct Server {
     lease_expired: bool,
     /// Time at which a pause for the copy of a volume ends, even if the daemon has died.
     thaw_deadline: Option<Instant>,
-    /// Time at which the code pages of the last operation are released.
-    release_deadline: Option<Instant>,
     /// Data of the last read. It is not initialized, so that it occupies only the pages that a read
     /// has filled.
     buffer: Vec<u8>,
@@ -152,10 +146,8 @@ pub fn run(
         lease_deadline: None,
         lease_expired: false,
         thaw_deadline: None,
-        release_deadline: None,
         buffer: Vec::with_capacity(CHUNK_SIZE),
     };
-    server.release_code_pages_later();
 
     // The container may have exited before the signalfd was created.
     server.reap();
@@ -207,16 +199,7 @@ impl Server {
         self.reap();
         self.kill_expired_hooks();
         self.cleanup();
-
-        if self.release_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-            self.release_deadline = None;
-            super::release_code_pages();
-        }
         Ok(())
-    }
-
-    fn release_code_pages_later(&mut self) {
-        self.release_deadline = Some(Instant::now() + RELEASE_DELAY);
     }
 
     fn kill_if_lease_expired(&mut self) {
@@ -320,7 +303,7 @@ impl Server {
     /// Returns the time until the earliest deadline.
     fn poll_timeout(&self) -> PollTimeout {
         let hook_deadlines = self.hooks.iter().filter_map(HookRun::deadline);
-        let timers = [self.lease_deadline, self.thaw_deadline, self.release_deadline];
+        let timers = [self.lease_deadline, self.thaw_deadline];
         let deadlines = hook_deadlines.chain(timers.into_iter().flatten());
         let Some(earliest) = deadlines.min() else { return PollTimeout::NONE };
 
@@ -391,7 +374,6 @@ impl Server {
             Request::Start => {
                 let result = self.start();
                 self.clients[index].send_result(result);
-                self.release_code_pages_later();
             }
             Request::Kill { signal } => {
                 // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time

@@ -244,9 +244,6 @@ impl Server {
         self.finish_hook(pid, status.code);
 
         self.execs.remove(index);
-        if self.execs.is_empty() {
-            self.release_code_pages_later();
-        }
     }
 
     /// Terminates the commands of disconnected clients.
