@@ -178,6 +178,11 @@ impl Cli {
     ) -> Result<Self, clap::Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
 
+        // Only help and errors need the full definition, which takes a tenth of a short command's time.
+        if let Ok(matches) = Self::command().try_get_matches_from(&args) {
+            return Self::from_arg_matches(&matches);
+        }
+
         let matches = match Self::definition().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
