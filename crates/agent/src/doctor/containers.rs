@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,24 +64,60 @@ type TasksByNode<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 /// Checks that failed in one container.
 #[derive(Debug, Default)]
 struct Failures {
-    /// The reason for the failure of each expected record.
-    names: BTreeMap<Record, String>,
+    /// A description of the answer, by the expected record.
+    wrong_answers: BTreeMap<Record, String>,
+    /// Names with the error of their lookup. It shows a fault of the resolver, whichever the name.
+    failed_lookups: Vec<(String, io::Error)>,
     addresses: BTreeSet<Ipv4Addr>,
 }
 
 impl Failures {
+    fn is_empty(&self) -> bool {
+        self.wrong_answers.is_empty() && self.failed_lookups.is_empty() && self.addresses.is_empty()
+    }
+
     fn is_unreachable(&self, address: &str) -> bool {
         address.parse().is_ok_and(|address: Ipv4Addr| self.addresses.contains(&address))
     }
 }
 
-/// Runs the checks in the network namespace of every local task.
-pub(super) async fn check(node: &Doctor) -> Report {
+/// Runs the checks in the network namespace of every local task. The node must have applied
+/// `assignments`.
+pub(super) async fn check(node: &Doctor, mut assignments: Arc<Assignments>) -> Report {
+    // Each repetition needs another task to stop, and the probe's timeout ends them.
+    loop {
+        let mut report = Report::default();
+        let results = run_checks(node, &assignments, &mut report).await;
+        assignments = node.current_assignments();
+
+        // A stopping task loses its network at any moment. Its failures prove nothing, and another
+        // task has to check that network.
+        if !results.iter().all(|(task, _)| should_run(&assignments, task)) {
+            continue;
+        }
+
+        let current = node.networks.unreachable().for_dns(&assignments);
+        for (task, failures) in results {
+            add_problems(&current, &task, failures, &mut report);
+        }
+        return report;
+    }
+}
+
+fn should_run(assignments: &Assignments, task: &Task) -> bool {
+    assignments.tasks.get(task.id()).is_some_and(|current| current.should_run())
+}
+
+/// Returns the tasks in which a check has failed, and counts the checks in `report`.
+async fn run_checks(
+    node: &Doctor,
+    assignments: &Assignments,
+    report: &mut Report,
+) -> Vec<(Arc<Task>, Failures)> {
     let Doctor { networks, path_monitor: monitor, node_id: local_id, .. } = node;
-    let assignments = &applied_assignments(node);
+    let assignments = &*networks.unreachable().for_dns(assignments);
     let local_tasks: BTreeSet<IdBuf<Task>> = networks.sandbox_ids().await.into_iter().collect();
 
-    let mut report = Report::default();
     let mut checked_networks = BTreeSet::new();
     let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
     let running = assignments.tasks.values().filter(|task| task.should_run());
@@ -103,27 +140,20 @@ pub(super) async fn check(node: &Doctor) -> Report {
             (task, failures)
         }
     });
-    let probes = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
-    let results: Vec<_> = probes.collect().await;
+    let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
 
-    let current = applied_assignments(node);
-    for (task, failures) in results {
+    let mut failed = Vec::new();
+    while let Some((task, failures)) = results.next().await {
         match failures {
-            Ok(failures) => add_problems(&current, &task, failures, &mut report),
+            Ok(failures) if failures.is_empty() => {}
+            Ok(failures) => failed.push((task, failures)),
             // The container exited after it was listed.
             Err(error) => {
                 tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
             }
         }
     }
-
-    report
-}
-
-/// Returns the current assignments as the node's resolver sees them.
-fn applied_assignments(node: &Doctor) -> Assignments {
-    let assignments = node.current_assignments();
-    node.networks.unreachable().for_dns(&assignments).into_owned()
+    failed
 }
 
 /// Returns the checks for a task. The first container in a network checks all endpoints; later
@@ -259,10 +289,10 @@ impl PlannedChecks {
                         format_addresses(&actual),
                         format_addresses(&expected)
                     );
-                    failures.names.insert((name, expected), reason);
+                    failures.wrong_answers.insert((name, expected), reason);
                 }
                 Err(error) => {
-                    failures.names.insert((name, expected), format!("no response: {error}"));
+                    failures.failed_lookups.push((name, error));
                     // With a timeout for each name, the probe would not finish to report any.
                     if start.elapsed() >= TIMEOUT {
                         break;
@@ -289,11 +319,10 @@ fn format_addresses(addresses: &BTreeSet<Ipv4Addr>) -> String {
 
 /// Reports the failures of `task` whose targets are in `assignments`.
 fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, report: &mut Report) {
-    // A task that is stopping loses its network at any moment.
-    if !assignments.tasks.get(task.id()).is_some_and(|task| task.should_run()) {
-        return;
-    }
     let from = format!("from task {}", task.full_name());
+    for (name, error) in &failures.failed_lookups {
+        add_dns_problem(name, format!("{from}, no response: {error}"), report);
+    }
 
     // Group by network and node, because packet loss between two nodes affects every task on the
     // remote node.
@@ -305,12 +334,9 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
         }
 
         if let Some(record) = expected_record(network, endpoint)
-            && let Some(reason) = failures.names.get(&record)
+            && let Some(answer) = failures.wrong_answers.get(&record)
         {
-            let remedy =
-                "if the problem persists, restart swarmd on this node; containers keep running";
-            let object = Object::named("DNS name", &record.0);
-            report.add(&DNS_LOOKUP_FAILED, object, format!("{from}, {reason}"), remedy);
+            add_dns_problem(&record.0, format!("{from}, {answer}"), report);
         }
 
         let has_ready_task = ready_backends(endpoint).next().is_some();
@@ -340,6 +366,11 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
     for (network, nodes) in unreachable {
         add_unreachable_tasks(network, nodes, &from, report);
     }
+}
+
+fn add_dns_problem(name: &str, cause: String, report: &mut Report) {
+    let remedy = "if the problem persists, restart swarmd on this node; containers keep running";
+    report.add(&DNS_LOOKUP_FAILED, Object::named("DNS name", name), cause, remedy);
 }
 
 /// Reports the tasks on `network` that a local container cannot reach. `from` names that container.
@@ -377,7 +408,7 @@ fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, repo
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{NetworkAttachment, TaskState};
+    use swarm_api::NetworkAttachment;
 
     use super::*;
 
@@ -392,11 +423,10 @@ mod tests {
             .collect()
     }
 
-    /// Returns the codes for a client that could neither resolve nor reach the only task of `db`.
-    fn codes(client_state: TaskState, backend_address: Option<&str>) -> Vec<String> {
+    /// Returns the codes of a client's failures, if `db` has a task at `backend_address` afterwards.
+    fn codes(failures: Failures, backend_address: Option<&str>) -> Vec<String> {
         let client = Task {
             id: "client".into(),
-            desired_state: client_state.into(),
             networks: vec![NetworkAttachment { network_id: "n".into(), ..Default::default() }],
             ..Task::default()
         };
@@ -408,17 +438,16 @@ mod tests {
             backends: backend_address.map(backend).into_iter().collect(),
             ..EndpointAssignment::default()
         };
-        let network = NetworkAssignment { name: "net".into(), ..NetworkAssignment::default() };
+        let network = NetworkAssignment {
+            id: "n".into(),
+            name: "net".into(),
+            ..NetworkAssignment::default()
+        };
         let assignments = Assignments {
-            tasks: [("client".into(), Arc::new(client.clone()))].into(),
-            networks: [("n".into(), Arc::new(network))].into(),
+            networks: [(network.id().to_owned(), Arc::new(network))].into(),
             endpoints: [("e".into(), Arc::new(endpoint))].into(),
             ..Assignments::default()
         };
-
-        let addresses = BTreeSet::from([Ipv4Addr::new(10, 0, 0, 2)]);
-        let record = ("db.net".to_owned(), addresses.clone());
-        let failures = Failures { names: [(record, "no response".to_owned())].into(), addresses };
 
         let mut report = Report::default();
         add_problems(&assignments, &client, failures, &mut report);
@@ -426,13 +455,24 @@ mod tests {
     }
 
     #[test]
-    fn ignores_the_failures_of_tasks_that_have_stopped_during_the_checks() {
-        let unchanged = codes(TaskState::Running, Some("10.0.0.2"));
-        assert_eq!(unchanged, ["dns-lookup-failed", "tasks-unreachable"]);
+    fn ignores_a_target_that_has_stopped_during_the_checks() {
+        let failures = || {
+            let addresses = BTreeSet::from([Ipv4Addr::new(10, 0, 0, 2)]);
+            let record = ("db.net".to_owned(), addresses.clone());
+            let wrong_answers = [(record, "resolves to no address".to_owned())].into();
+            Failures { wrong_answers, addresses, ..Failures::default() }
+        };
 
-        assert!(codes(TaskState::Running, None).is_empty(), "target has stopped");
-        assert!(codes(TaskState::Running, Some("10.0.0.3")).is_empty(), "target was replaced");
-        assert!(codes(TaskState::Shutdown, Some("10.0.0.2")).is_empty(), "client is stopping");
+        assert_eq!(codes(failures(), Some("10.0.0.2")), ["dns-lookup-failed", "tasks-unreachable"]);
+        assert!(codes(failures(), None).is_empty(), "stopped");
+        assert!(codes(failures(), Some("10.0.0.3")).is_empty(), "replaced");
+    }
+
+    #[test]
+    fn reports_a_silent_resolver_even_if_the_name_is_gone() {
+        let failed_lookups = vec![("db.net".to_owned(), io::ErrorKind::TimedOut.into())];
+        let failures = Failures { failed_lookups, ..Failures::default() };
+        assert_eq!(codes(failures, None), ["dns-lookup-failed"]);
     }
 
     #[test]

@@ -52,7 +52,7 @@ impl Probe<Doctor> for Connectivity {
 
             // Probe the paths first, because `containers::check` skips unreachable nodes.
             report.merge(paths::check(node, &assignments).await);
-            report.merge(containers::check(node).await);
+            report.merge(containers::check(node, assignments).await);
             report
         })
     }
