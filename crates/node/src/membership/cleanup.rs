@@ -1,6 +1,7 @@
 //! Removes task containers, cluster networks and cluster state when the node leaves a cluster.
 //! Volumes, images, standalone containers and local networks are retained.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use anyhow::Result;
@@ -13,6 +14,7 @@ use crate::network;
 /// that lists all failures.
 pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     host.attachments.detach_all().await;
+    host.stack_helper.retain_checkouts(BTreeSet::new()).await;
 
     let errors = swarm_agent::remove_containers(&host.engine).await;
     let mut failures = Failures(errors.iter().map(ToString::to_string).collect());

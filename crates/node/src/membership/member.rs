@@ -3,6 +3,7 @@
 //!
 //! The member applies updates from the managers to its role, the manager list and the root CAs.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -528,6 +529,7 @@ impl MemberInner {
         if role == NodeRole::Worker {
             let removal = self.host.state_dir.remove_manager_state();
             removal.context("failed to remove the Raft store")?;
+            self.host.stack_helper.retain_checkouts(BTreeSet::new()).await;
         }
 
         if self.credentials.identity().role != role {
