@@ -9,8 +9,11 @@ use swarm_api::id::Id;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Member, Replica, View};
 
-/// Interval between disk space checks. Nodes report their disk space at the same interval.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between disk space checks. Writes fail until the next one, and must resume within five
+/// seconds.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between attempts to transfer. Nodes report their disk space at the same interval.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Checks the disk of the leader.
 pub struct LeadershipTransfer(pub Replica);
@@ -45,7 +48,7 @@ impl Controller for LeadershipTransfer {
             // There may be no other manager, and the full disk is already reported.
             Err(error) => tracing::debug!(%reason, %error, "failed to transfer leadership"),
         }
-        Ok(Next::after(CHECK_INTERVAL))
+        Ok(Next::after(RETRY_INTERVAL))
     }
 }
 
