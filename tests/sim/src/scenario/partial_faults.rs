@@ -105,6 +105,7 @@ async fn revert_follower(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result
 
     let image = world.disk_image(reverted);
     client.wait_for_write(DIAGNOSIS_TIMEOUT).await?;
+    wait_until_caught_up(world, reverted, leader).await?;
     sleep(Duration::from_secs(2)).await;
     world.revert_disk(reverted, image).await;
     expect_fault(world, reverted, MemberFault::Reverted).await?;
@@ -114,6 +115,22 @@ async fn revert_follower(world: &Arc<World>, recorder: &Arc<Recorder>) -> Result
         world.crash(host);
     }
     client.wait_for_write(DIAGNOSIS_TIMEOUT).await.map(|_| ())
+}
+
+/// Waits until `follower` has applied the entries that `leader` has now. After a lost message, it
+/// gets none until that call times out, and a revert in that time would lose nothing.
+async fn wait_until_caught_up(world: &World, follower: usize, leader: usize) -> Result<(), String> {
+    let applied_index = |host| Some(world.instance(host)?.replica.metrics().applied_index);
+    let target = applied_index(leader);
+
+    let start = Instant::now();
+    while applied_index(follower) < target {
+        if start.elapsed() > DIAGNOSIS_TIMEOUT {
+            return Err(format!("progress: {} does not catch up", node_id(follower)));
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+    Ok(())
 }
 
 fn next_host(world: &World, host: usize) -> usize {
