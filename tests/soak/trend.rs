@@ -14,7 +14,8 @@ const TOLERANCE_PERCENT: u64 = 10;
 const MARGINS: [(Resource, u64); 8] = [
     (Resource::MemoryKib, 8 * 1024),
     (Resource::Descriptors, 64),
-    (Resource::Threads, 16),
+    // `doctor` runs each of a leader's 50 checks on a blocking thread, which then stays for an hour.
+    (Resource::Threads, 64),
     (Resource::Mounts, 12),
     (Resource::Interfaces, 6),
     (Resource::Shims, 4),
