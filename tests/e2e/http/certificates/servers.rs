@@ -39,7 +39,9 @@ impl Servers {
             let mut curl = Command::new("curl");
             curl.args(["-sSf", "--noproxy", "*", "--cacert", "pebble.pem", "-o", "root.pem"]);
             curl.arg(format!("https://{ADDRESS}:15000/roots/0")).current_dir(servers.dir.path());
-            succeeded(Outcome::run(&mut curl))
+            let result = succeeded(Outcome::run(&mut curl));
+            let log = fs::read_to_string(servers.path("pebble.log")).unwrap_or_default();
+            result.map_err(|error| format!("{error}Pebble's log:\n{log}"))
         });
         eventually("Knot has loaded the zone", || {
             succeeded(servers.knotc("zone-read example.com"))
