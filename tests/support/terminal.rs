@@ -49,8 +49,11 @@ impl Terminal {
         let screen = output_text.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
-            // The read fails once the command has closed the slave side.
-            while let Ok(count @ 1..) = output.read(&mut buffer) {
+            // The read fails once the command has closed the slave side. The first failure can
+            // precede the last output.
+            while let Ok(count @ 1..) =
+                output.read(&mut buffer).or_else(|_| output.read(&mut buffer))
+            {
                 screen.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });

@@ -17,6 +17,7 @@ pub mod layer_writer;
 pub mod log;
 pub mod mount_flags;
 pub mod open_tree;
+pub mod output;
 pub mod overwrite;
 pub mod path;
 pub mod placeholder;

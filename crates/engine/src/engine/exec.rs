@@ -10,6 +10,7 @@ use bytes::Bytes;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::termios::{Winsize, tcsetwinsize};
+use swarm_shim::output::read_output;
 use tokio::io::unix::AsyncFd;
 use tokio::process::Child;
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -315,6 +316,6 @@ async fn read_chunk(stream: &Option<AsyncStream>) -> Option<Bytes> {
 /// Reads the available bytes without blocking. Returns an empty buffer at EOF.
 fn try_read(fd: impl AsFd) -> Result<Bytes, Errno> {
     let mut buffer = [0; CHUNK_SIZE];
-    let count = rustix::io::read(fd, &mut buffer[..])?;
+    let count = read_output(|| rustix::io::read(&fd, &mut buffer[..]))?;
     Ok(Bytes::copy_from_slice(&buffer[..count]))
 }

@@ -12,6 +12,7 @@ use nix::sys::stat::{Mode, fchmod};
 use rustix::buffer::spare_capacity;
 
 use crate::error::{Context, OperationError};
+use crate::output::read_output;
 
 /// Creates a close-on-exec pipe. Returns the read end and the write end.
 pub fn pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
@@ -62,7 +63,7 @@ pub fn read_available(pipe: OwnedFd) -> String {
 pub fn read_some(fd: &OwnedFd, buffer: &mut Vec<u8>) -> Option<usize> {
     buffer.clear();
     loop {
-        match rustix::io::read(fd, spare_capacity(&mut *buffer)) {
+        match read_output(|| rustix::io::read(fd, spare_capacity(&mut *buffer))) {
             Ok(0) => return None,
             Ok(count) => return Some(count),
             Err(rustix::io::Errno::INTR) => {}
