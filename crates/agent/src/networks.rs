@@ -643,6 +643,15 @@ impl Networks {
         self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
     }
 
+    /// Makes a task that is about to stop ignore connections to its closed ports. Does nothing if
+    /// the task has no network namespace.
+    pub async fn silence_closed_ports(&self, task_id: &Id<Task>) -> Result<(), NetworksError> {
+        match self.shared.net.silence_closed_ports(task_id).await {
+            Ok(()) | Err(NetError::UnknownSandbox(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Removes a task's network namespace if it exists.
     pub async fn remove_sandbox(&self, task_id: &Id<Task>) -> Result<(), NetworksError> {
         self.sandboxes().remove(task_id).await?;

@@ -465,7 +465,13 @@ impl ContainerController {
         self.connections().wait_until_quiet().await;
         let served =
             wait_until_served(&node.networks, &node.engine, self.task.id(), &container.id, grace);
-        drained.and(served.await)
+        let served = served.await;
+
+        // The drain does not wait for nodes that are down, and one may return at any moment.
+        if let Err(error) = node.networks.silence_closed_ports(self.task.id()).await {
+            tracing::warn!(task = %self.task.id, %error, "failed to silence the closed ports");
+        }
+        drained.and(served)
     }
 
     /// Returns the ports that the task's service publishes.

@@ -55,6 +55,19 @@ impl NodeNet {
         result.await?.context(|| format!("redirect connections to {target} in sandbox {id}"))
     }
 
+    /// Makes a container ignore connections to its closed TCP ports instead of rejecting them, for
+    /// as long as its sandbox exists.
+    ///
+    /// A node that returns from a partition selects stopped tasks until it has applied its new
+    /// assignments. Its clients then retransmit their SYN, which reaches a current task.
+    pub async fn silence_closed_ports(&self, id: &str) -> Result<()> {
+        let has_ipv6 = self.inner.state.lock().await.has_ipv6_network(id);
+        let commit = move || rules::sandbox::closed_port_rules(has_ipv6).commit_in_current_ns();
+
+        let result = self.run_in_sandbox(id, commit).await?;
+        result.context(|| format!("silence the closed ports of sandbox {id}"))
+    }
+
     /// Returns a descriptor of a container's network namespace.
     pub async fn open_sandbox_namespace(&self, id: &str) -> Result<OwnedFd> {
         let opened = self.run_in_sandbox(id, || File::open("/proc/thread-self/ns/net")).await?;

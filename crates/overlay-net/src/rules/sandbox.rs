@@ -7,6 +7,8 @@
 //!
 //! Connections to ports that use the PROXY protocol are redirected to the proxy that writes the
 //! headers.
+//!
+//! A container that is being stopped ignores connections to its closed ports.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -16,10 +18,13 @@ use crate::netfilter::rule::Rule;
 
 const RESOLVER_CHAIN: &str = "resolver";
 const RESOLVER_NAT_CHAIN: &str = "resolver-port";
+const CLOSED_PORTS_CHAIN: &str = "closed-ports";
 const INPUT: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
 const OUTPUT: Hook =
     Hook { kind: "nat", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_NAT_DST };
+const OUTPUT_FILTER: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_FILTER };
 const PREROUTING: Hook =
     Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
 
@@ -68,4 +73,24 @@ pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let client = Rule::new().iifname_prefix(ETH_PREFIX).tcp_to(*target.ip(), target.port());
     batch.add_rule(&chain, &client.dnat_to(*target.ip(), Some(proxy_port)));
     batch
+}
+
+/// Returns the rules that drop the resets with which closed ports reject other hosts.
+pub(crate) fn closed_port_rules(has_ipv6: bool) -> Batch {
+    let mut batch = Batch::new();
+    add_closed_ports_chain(&mut batch);
+    if has_ipv6 {
+        batch.with_ipv6_table(add_closed_ports_chain);
+    }
+    batch
+}
+
+fn add_closed_ports_chain(batch: &mut Batch) {
+    batch.new_table();
+    batch.add_base_chain(CLOSED_PORTS_CHAIN, OUTPUT_FILTER);
+    batch.flush_chain(CLOSED_PORTS_CHAIN);
+
+    // A stop script may connect to its own server to learn whether that has exited.
+    let reset = Rule::new().oifname_is_not("lo").tcp_closed_port_reset();
+    batch.add_rule(CLOSED_PORTS_CHAIN, &reset.drop());
 }

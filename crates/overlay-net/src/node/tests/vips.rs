@@ -86,6 +86,42 @@ async fn vip_without_backends_rejects_immediately() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
+async fn connection_to_an_outdated_backend_waits_for_the_next_table() {
+    let cluster = TestCluster::new(2).await;
+    let endpoints = [(0, 10), (1, 11), (1, 12), (1, 13)];
+    cluster.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11, 12])]).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+    let current = cluster.create_container(1, 1, 13, vec![]).await;
+    serve_echo(&current, 80).await;
+
+    // The server of the first backend has exited, and the second has already been removed.
+    let _stopping = cluster.create_container(1, 1, 11, vec![]).await;
+    cluster.hosts[1].net.silence_closed_ports("c11").await.unwrap();
+
+    let to = (address(1, 5), 80).into();
+    let connect = || client.run(move || TcpStream::connect_timeout(&to, Duration::from_secs(60)));
+    let catch_up = async {
+        let net = &cluster.hosts[0].net;
+        let mut tick = tokio::time::interval(Duration::from_millis(20));
+        while net.in_flight_flows("net1").await.unwrap().len() < 2 {
+            tick.tick().await;
+        }
+
+        let mut table = cluster.table(1, 0, &[(1, 13)]);
+        table.vips = vec![vip(1, 5, &[13])];
+        net.apply(table).await.unwrap();
+    };
+
+    let catch_up = tokio::time::timeout(Duration::from_secs(30), catch_up);
+    let (first, second, caught_up) = tokio::join!(connect(), connect(), catch_up);
+    for stream in [first, second] {
+        echo_byte(&mut stream.unwrap().unwrap()).unwrap();
+    }
+    caught_up.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn draining_keeps_flows_and_removal_moves_them() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
