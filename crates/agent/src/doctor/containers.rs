@@ -16,13 +16,14 @@ use futures::StreamExt;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Backend, EndpointAssignment, Network, NetworkAssignment, Node, Task};
 use swarm_dns::stub::RESOLVER_ADDR;
-use swarm_overlay_net::find_unreachable;
-use swarm_problem::{Kind, Object, Report, Severity};
+use swarm_overlay_net::{NetError, find_unreachable};
+use swarm_problem::{CHECK_FAILED, Kind, Object, Report, Severity};
 
 use super::path_monitor::PathMonitor;
 use super::summary::{MAX_LISTED, abbreviate};
 use super::{Doctor, policy};
 use crate::assignment::Assignments;
+use crate::networks::NetworksError;
 
 /// Timeout for a response from the local resolver.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,22 +86,39 @@ impl Failures {
 /// `assignments`.
 pub(super) async fn check(node: &Doctor, mut assignments: Arc<Assignments>) -> Report {
     // Each repetition needs another task to stop, and the probe's timeout ends them.
+    let mut excluded = BTreeSet::new();
+    let mut skipped = Report::default();
     loop {
         let mut report = Report::default();
-        let results = run_checks(node, &assignments, &mut report).await;
+        let results = run_checks(node, &assignments, &excluded, &mut report).await;
         assignments = node.current_assignments();
-
-        // A stopping task loses its network at any moment. Its failures prove nothing, and another
-        // task has to check that network.
-        if !results.iter().all(|(task, _)| should_run(&assignments, task)) {
-            continue;
-        }
-
         let current = node.networks.unreachable().for_dns(&assignments);
-        for (task, failures) in results {
-            add_problems(&current, &task, failures, &mut report);
+
+        let mut is_complete = true;
+        for (task, result) in results {
+            match result {
+                Ok(failures) if should_run(&assignments, &task) => {
+                    add_problems(&current, &task, failures, &mut report);
+                    continue;
+                }
+                // A stopping task loses its network at any moment, so its failures prove nothing.
+                Ok(_) | Err(NetworksError::Net(NetError::UnknownSandbox(_))) => {}
+                Err(error) => {
+                    let object = Object::only(&format!("task {}", task.full_name()));
+                    let remedy = "check the swarmd log on this node";
+                    skipped.add(&CHECK_FAILED, object, error.to_string(), remedy);
+                }
+            }
+
+            // Another task has to check its networks.
+            excluded.insert(task.id().to_owned());
+            is_complete = false;
         }
-        return report;
+
+        if is_complete {
+            report.merge(skipped);
+            return report;
+        }
     }
 }
 
@@ -108,15 +126,18 @@ fn should_run(assignments: &Assignments, task: &Task) -> bool {
     assignments.tasks.get(task.id()).is_some_and(|current| current.should_run())
 }
 
-/// Returns the tasks in which a check has failed, and counts the checks in `report`.
+/// Returns the tasks in which a check has failed or could not run, and counts the checks in
+/// `report`.
 async fn run_checks(
     node: &Doctor,
     assignments: &Assignments,
+    excluded: &BTreeSet<IdBuf<Task>>,
     report: &mut Report,
-) -> Vec<(Arc<Task>, Failures)> {
+) -> Vec<(Arc<Task>, Result<Failures, NetworksError>)> {
     let Doctor { networks, path_monitor: monitor, node_id: local_id, .. } = node;
     let assignments = &*networks.unreachable().for_dns(assignments);
-    let local_tasks: BTreeSet<IdBuf<Task>> = networks.sandbox_ids().await.into_iter().collect();
+    let mut local_tasks = BTreeSet::from_iter(networks.sandbox_ids().await);
+    local_tasks.retain(|id| !excluded.contains(id));
 
     let mut checked_networks = BTreeSet::new();
     let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
@@ -143,14 +164,9 @@ async fn run_checks(
     let mut results = futures::stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
 
     let mut failed = Vec::new();
-    while let Some((task, failures)) = results.next().await {
-        match failures {
-            Ok(failures) if failures.is_empty() => {}
-            Ok(failures) => failed.push((task, failures)),
-            // The container exited after it was listed.
-            Err(error) => {
-                tracing::debug!(task = %task.id, %error, "failed to run checks inside container")
-            }
+    while let Some((task, result)) = results.next().await {
+        if !result.as_ref().is_ok_and(Failures::is_empty) {
+            failed.push((task, result));
         }
     }
     failed
