@@ -174,11 +174,13 @@ impl Consensus {
         let last_index = self.last_log_index();
         let term = self.current_term();
 
-        // A snapshot can take minutes, and the log advances only at its end.
+        // A snapshot can take minutes, and the log advances only at its end. A member whose disk is
+        // stalled falls behind until it is sent one too, but can never install it.
         let mut receiving = Vec::new();
         for state in members.iter().filter(|state| state.reachable) {
-            if self.peers.is_sending_snapshot(state.member.raft_id) {
-                receiving.push(state.member.raft_id);
+            let id = state.member.raft_id;
+            if self.peers.is_sending_snapshot(id) && !self.peer_record(id).is_disk_stalled {
+                receiving.push(id);
             }
         }
 
