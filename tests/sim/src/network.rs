@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rand::RngExt;
-use swarm_raft_store::{ChunkStream, Member, RaftRpc, Transport, TransportError, simulation};
+use swarm_raft_store::{
+    ChunkStream, Member, RaftRpc, StoreError, Transport, TransportError, simulation,
+};
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt;
 
-use crate::host::{addr, index_from_addr, node_id};
+use crate::host::{Instance, addr, index_from_addr, node_id};
 use crate::world::World;
 
 /// Probability that a cut link rejects a message, like a router without a route, instead of
@@ -200,13 +202,9 @@ async fn deliver(
     let response = match world.instance(to) {
         None => unreachable_error(to, "connection refused"),
         Some(instance) => {
-            let response = match payload {
-                Payload::Call(rpc, body) => instance.replica.handle_rpc(rpc, &body).await,
-                Payload::Snapshot(chunks) => {
-                    let chunks = tokio_stream::iter(chunks.into_iter().map(Ok));
-                    instance.replica.handle_snapshot(Box::pin(chunks)).await
-                }
-            };
+            // The exit of a process ends its handlers, even one that waits for a stopped core.
+            let handler = instance.terminated.run_until_cancelled(handle(&instance, payload));
+            let Some(response) = handler.await else { return };
 
             if instance.terminated.is_cancelled() {
                 return;
@@ -222,5 +220,15 @@ async fn deliver(
         world.observe(from);
         // The caller may have timed out.
         let _ = reply_tx.send(response);
+    }
+}
+
+async fn handle(instance: &Instance, payload: Payload) -> Result<Vec<u8>, StoreError> {
+    match payload {
+        Payload::Call(rpc, body) => instance.replica.handle_rpc(rpc, &body).await,
+        Payload::Snapshot(chunks) => {
+            let chunks = tokio_stream::iter(chunks.into_iter().map(Ok));
+            instance.replica.handle_snapshot(Box::pin(chunks)).await
+        }
     }
 }

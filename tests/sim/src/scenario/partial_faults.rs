@@ -164,8 +164,15 @@ async fn wait_for_faults(
     }
 }
 
+/// Waits until the previous fault has no effect left, and returns the leader's host.
 async fn wait_until_healthy(world: &World) -> Result<usize, String> {
-    wait_for_faults(world, &[]).await?;
+    let leader = wait_for_faults(world, &[]).await?;
+
+    // A follower that is still receiving a snapshot has no fault, but cannot help with the next.
+    for host in world.running_hosts() {
+        wait_until_caught_up(world, host, leader).await?;
+    }
+
     sleep(world.random_millis(1000..2000)).await;
     wait_for_faults(world, &[]).await
 }

@@ -2,6 +2,7 @@
 //! crash, although more slowly than healthy managers.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -17,8 +18,8 @@ use crate::world::{Settings, World};
 
 /// Duration of the starvation.
 const STARVATION_PERIOD: Duration = Duration::from_secs(60);
-/// Maximum number of leadership losses during starvation.
-const MAX_LEADER_LOSSES: u32 = 1;
+/// Number of leadership losses during starvation that need no stall to explain them.
+const TOLERATED_LEADER_LOSSES: u32 = 1;
 /// Maximum failover time for healthy managers.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum failover time for starved managers.
@@ -41,10 +42,17 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let healthy_failover = measure_failover(&world, FAILOVER_TIMEOUT).await?;
 
     let stop_starving = CancellationToken::new();
-    let starvation = tokio::spawn(starve(Arc::clone(&world), stop_starving.clone()));
+    let stall_count = Arc::new(AtomicU32::new(0));
+    let starvation =
+        tokio::spawn(starve(Arc::clone(&world), Arc::clone(&stall_count), stop_starving.clone()));
     let losses = count_leader_losses(&world, STARVATION_PERIOD).await;
-    if losses > MAX_LEADER_LOSSES {
-        return Err(format!("stable leader: starved managers lost leadership {losses} times"));
+
+    // A stall can silence the leader for longer than `FAILOVER_TIMEOUT`, just like a crash.
+    let stalls = stall_count.load(Ordering::Relaxed);
+    if losses > stalls.max(TOLERATED_LEADER_LOSSES) {
+        return Err(format!(
+            "stable leader: leadership was lost {losses} times in {stalls} stalls"
+        ));
     }
 
     let starved_failover = measure_failover(&world, STARVED_FAILOVER_TIMEOUT).await?;
@@ -105,9 +113,11 @@ async fn measure_failover(world: &Arc<World>, timeout: Duration) -> Result<Durat
 }
 
 /// Applies changing random delays to every host until `stop_starving` is cancelled.
-async fn starve(world: Arc<World>, stop_starving: CancellationToken) {
+async fn starve(world: Arc<World>, stall_count: Arc<AtomicU32>, stop_starving: CancellationToken) {
     while !stop_starving.is_cancelled() {
         let stall = world.chance(STALL_PROBABILITY).then(|| world.random_millis(1500..3000));
+        stall_count.fetch_add(u32::from(stall.is_some()), Ordering::Relaxed);
+
         for host in 0..world.settings.host_count {
             world.set_cpu_delay(host, stall.unwrap_or_else(|| random_delay(&world)));
         }
