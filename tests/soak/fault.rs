@@ -154,14 +154,14 @@ fn run_round(run: &Run, client: &HttpsClient, round: &[Planned], duration: Durat
     }
 
     let injected_at = run.now();
-    let diagnoses = std::thread::scope(|scope| {
-        scope.spawn(|| write_through_healthy_manager(run, round));
+    let (diagnoses, written_at) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| write_through_healthy_manager(run, round));
         run.pause(duration);
         let diagnoses = diagnose(run, round, injected_at);
 
         run.log_fault("healing");
         heal(run, round);
-        diagnoses
+        (diagnoses, writer.join().expect("the writer panicked"))
     });
     for node in round.iter().flat_map(|planned| &planned.nodes) {
         wait_recovered(run, client, node);
@@ -190,20 +190,24 @@ fn run_round(run: &Run, client: &HttpsClient, round: &[Planned], duration: Durat
             nodes: planned.nodes.clone(),
             period: start..recovered_at,
             injected_at,
+            written_at,
             codes: codes.clone(),
         });
     }
 }
 
-/// Measures when writes succeed again. The other API clients may be waiting for the faulty node.
-fn write_through_healthy_manager(run: &Run, round: &[Planned]) {
+/// Returns the time at which a write has succeeded again. The other API clients also read, and may
+/// be waiting for the faulty node.
+fn write_through_healthy_manager(run: &Run, round: &[Planned]) -> Option<Duration> {
     let faulty: Vec<&String> = round.iter().flat_map(|planned| &planned.nodes).collect();
     let is_healthy = |manager: &&str| faulty.iter().all(|node| node.as_str() != *manager);
-    let Some(manager) = MANAGERS.into_iter().find(is_healthy) else { return };
+    let manager = MANAGERS.into_iter().find(is_healthy)?;
 
-    let create = format!("config create fault-{} /proc/version", run.now().as_millis());
-    // The timeline has recorded a failure.
-    let _ = run.request(Kind::Api, manager, || run.ctl(manager, &create));
+    run.require(Invariant::Recovery, "write through a healthy manager", || {
+        let create = format!("config create fault-{} /proc/version", run.now().as_millis());
+        run.request(Kind::Api, manager, || run.ctl(manager, &create))
+    })?;
+    Some(run.now())
 }
 
 /// Checks the diagnosis of each fault, and returns the codes that `doctor` has for it.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::timeline::{Kind, Request};
+use crate::timeline::Request;
 
 /// A round with one fault.
 #[derive(Debug)]
@@ -13,13 +13,15 @@ pub struct Observation {
     /// From the start of the injection until the nodes have recovered.
     pub period: Range<Duration>,
     pub injected_at: Duration,
+    /// Time at which the first write that started after the injection was acknowledged.
+    pub written_at: Option<Duration>,
     /// The codes of the problems that `doctor` reported for the nodes.
     pub codes: Vec<String>,
 }
 
 /// Returns the table in Markdown, with one row per observation.
 pub fn format(observations: &[Observation], requests: &[Request]) -> String {
-    let mut table = "| Fault | Node | Requests lost | Last lost after | Next API call after | \
+    let mut table = "| Fault | Node | Requests lost | Last lost after | Next write after | \
                      `doctor` |\n|---|---|---|---|---|---|\n"
         .to_owned();
     for observation in observations {
@@ -29,16 +31,12 @@ pub fn format(observations: &[Observation], requests: &[Request]) -> String {
 }
 
 fn row(observation: &Observation, requests: &[Request]) -> String {
-    let Observation { fault, nodes, period, injected_at, codes } = observation;
+    let Observation { fault, nodes, period, injected_at, written_at, codes } = observation;
     let mut total = 0;
     let mut lost = Vec::new();
-    let mut api_responses = Vec::new();
 
     for request in requests.iter().filter(|request| !nodes.contains(&request.node)) {
-        let Range { start, end } = request.period;
-        if request.kind == Kind::Api && request.error.is_none() && start >= *injected_at {
-            api_responses.push(end);
-        }
+        let start = request.period.start;
         if request.kind.is_traffic() && period.contains(&start) {
             total += 1;
             lost.extend(request.error.as_ref().map(|_| start));
@@ -55,7 +53,7 @@ fn row(observation: &Observation, requests: &[Request]) -> String {
         nodes.join(", "),
         lost.len(),
         after(lost.iter().max()),
-        after(api_responses.iter().min()),
+        after(written_at.as_ref()),
         if codes.is_empty() { "-".to_owned() } else { codes.join(", ") },
     )
 }
@@ -63,6 +61,7 @@ fn row(observation: &Observation, requests: &[Request]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timeline::Kind;
 
     #[test]
     fn row_counts_only_the_requests_through_other_nodes_during_the_fault() {
@@ -85,6 +84,7 @@ mod tests {
             nodes: vec!["w1".into()],
             period: at(10)..at(20),
             injected_at: at(10),
+            written_at: Some(at(14)),
             codes: vec!["node-down".into()],
         };
         let expected = "| `pause` | w1 | 1 of 2 | 2.0 s | 4.0 s | `node-down` |\n";
