@@ -45,6 +45,7 @@ struct Follower {
     silent_for: Duration,
     /// Time for which it has responded without an interruption.
     responsive_for: Duration,
+    was_disk_stalled: bool,
 }
 
 impl Follower {
@@ -55,6 +56,14 @@ impl Follower {
         self.silent_for = if responds { Duration::ZERO } else { self.silent_for + tick };
         self.responsive_for = if responds { self.responsive_for + tick } else { Duration::ZERO };
         self.match_index = match_index;
+    }
+
+    /// Gives a follower whose disk has recovered the full time to catch up.
+    fn record_disk(&mut self, is_stalled: bool) {
+        if self.was_disk_stalled && !is_stalled {
+            self.stuck_for = Duration::ZERO;
+        }
+        self.was_disk_stalled = is_stalled;
     }
 }
 
@@ -176,10 +185,13 @@ impl Consensus {
 
         // A snapshot can take minutes, and the log advances only at its end. A member whose disk is
         // stalled falls behind until it is sent one too, but can never install it.
+        let mut stalled = Vec::new();
         let mut receiving = Vec::new();
         for state in members.iter().filter(|state| state.reachable) {
             let id = state.member.raft_id;
-            if self.peers.is_sending_snapshot(id) && !self.peer_record(id).is_disk_stalled {
+            if self.peer_record(id).is_disk_stalled {
+                stalled.push(id);
+            } else if self.peers.is_sending_snapshot(id) {
                 receiving.push(id);
             }
         }
@@ -199,6 +211,7 @@ impl Consensus {
             let id = state.member.raft_id;
             let tick = if receiving.contains(&id) { Duration::ZERO } else { tick };
             let follower = replication.followers.entry(id).or_default();
+            follower.record_disk(stalled.contains(&id));
             follower.tick(tick, state.reachable, match_indexes.get(&id).copied(), last_index);
         }
     }
@@ -392,6 +405,19 @@ mod tests {
 
     fn successor(voters: usize, candidates: &[Candidate], stalled_at: Option<u64>) -> Option<u64> {
         decide(voters, candidates, stalled_at).map(|handover| handover.successor)
+    }
+
+    #[test]
+    fn follower_is_not_stuck_once_its_disk_has_recovered() {
+        let mut follower = Follower { match_index: Some(1), ..Follower::default() };
+        for _ in 0..10 {
+            follower.record_disk(true);
+            follower.tick(TICK, true, Some(1), 2);
+        }
+        assert_eq!(follower.stuck_for, TICK * 10);
+
+        follower.record_disk(false);
+        assert_eq!(follower.stuck_for, Duration::ZERO);
     }
 
     #[test]
