@@ -17,9 +17,10 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Backend, EndpointAssignment, Network, NetworkAssignment, Node, Task};
 use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::{NetError, find_unreachable};
-use swarm_problem::{CHECK_FAILED, Kind, Object, Report, Severity};
+use swarm_problem::{Kind, Object, Report, Severity};
 
 use super::path_monitor::PathMonitor;
+use super::paths::PATH_NOT_PROBED;
 use super::summary::{MAX_LISTED, abbreviate};
 use super::{Doctor, policy};
 use crate::assignment::Assignments;
@@ -106,7 +107,7 @@ pub(super) async fn check(node: &Doctor, mut assignments: Arc<Assignments>) -> R
                 Err(error) => {
                     let object = Object::only(&format!("task {}", task.full_name()));
                     let remedy = "check the swarmd log on this node";
-                    skipped.add(&CHECK_FAILED, object, error.to_string(), remedy);
+                    skipped.add(&PATH_NOT_PROBED, object, error.to_string(), remedy);
                 }
             }
 
