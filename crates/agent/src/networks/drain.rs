@@ -142,6 +142,24 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
     Ok(response.into_inner().has_requests)
 }
 
+/// Returns whether `task` stops for good while a node on one of its networks is down. The drain
+/// does not wait for such a node, which still selects the task for a moment after it returns.
+pub fn has_outdated_clients(assignments: &Assignments, task: &Task) -> bool {
+    // The task continues if a shutdown of the host is aborted.
+    if assignments.tasks.get(task.id()).is_some_and(|current| current.should_run()) {
+        return false;
+    }
+
+    for attachment in &task.networks {
+        for node in assignments.nodes_on(attachment.network_id()) {
+            if assignments.peers.get(node.node_id()).is_some_and(|peer| !peer.ready) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
 /// Reports the version that both the networks and the HTTP proxy have applied, until the connection
 /// fails.
 pub async fn report_applied_version(
@@ -199,7 +217,27 @@ fn applied_request(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use swarm_api::{NetworkAttachment, TaskState};
+
     use super::*;
+    use crate::networks::plan::tests::fixture;
+
+    #[test]
+    fn clients_are_outdated_only_if_a_node_is_down_and_the_stop_is_final() {
+        let (mut assignments, network) = fixture();
+        let attachment = NetworkAttachment { network_id: network.id, ..Default::default() };
+        let mut task = Task { id: "t1".into(), networks: vec![attachment], ..Task::default() };
+        assert!(!has_outdated_clients(&assignments, &task));
+
+        Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).ready = false;
+        assert!(has_outdated_clients(&assignments, &task));
+
+        task.set_desired_state(TaskState::Running);
+        assignments.tasks.insert(task.id().to_owned(), Arc::new(task.clone()));
+        assert!(!has_outdated_clients(&assignments, &task));
+    }
 
     #[test]
     fn unresponsive_proxy_does_not_count_as_drained() {

@@ -51,7 +51,7 @@ use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::images::fetch::Fetcher;
 use crate::networks::connections::ConnectionMonitor;
-use crate::networks::drain::{DrainError, DrainWaiter};
+use crate::networks::drain::{DrainError, DrainWaiter, has_outdated_clients};
 use crate::networks::interface::interfaces;
 use crate::networks::requests::wait_until_served;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
@@ -461,17 +461,20 @@ impl ContainerController {
 
         let node = &self.node;
         let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
-        let drained = node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
+        let task = Task { networks, ..self.task.clone() };
+        let drained = node.drain.wait(&task, grace).await;
+
+        let assignments = node.assignments.borrow().clone();
+        if assignments.is_some_and(|assignments| has_outdated_clients(&assignments, &task))
+            && let Err(error) = node.networks.silence_closed_ports(task.id()).await
+        {
+            tracing::warn!(task = %task.id, %error, "failed to silence the closed ports");
+        }
+
         self.connections().wait_until_quiet().await;
         let served =
             wait_until_served(&node.networks, &node.engine, self.task.id(), &container.id, grace);
-        let served = served.await;
-
-        // The drain does not wait for nodes that are down, and one may return at any moment.
-        if let Err(error) = node.networks.silence_closed_ports(self.task.id()).await {
-            tracing::warn!(task = %self.task.id, %error, "failed to silence the closed ports");
-        }
-        drained.and(served)
+        drained.and(served.await)
     }
 
     /// Returns the ports that the task's service publishes.
