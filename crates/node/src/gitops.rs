@@ -25,7 +25,9 @@ pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
     let clients = client_factory(router);
 
     let host = &membership.host;
-    let syncer = Syncer::new(host.stack_helper.clone(), clients.clone(), admin);
+    let images = host.engine.images().clone();
+    let syncer = Syncer::new(host.stack_helper.clone(), clients.clone(), admin)
+        .with_disk_check(move || images.check_disk_space().is_ok());
     host.gitops.send_replace(Some(Arc::new(syncer)));
 
     let membership = membership.clone();

@@ -1,5 +1,6 @@
 //! One sync of a stack: resolves the ref, deploys a new commit, and records the outcome.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::time::UnixTime;
@@ -38,6 +39,9 @@ enum Failure {
     Source(#[from] SourceError),
     #[error(transparent)]
     Deploy(#[from] DeployError),
+    /// A build failed while the leader's disk had no space for images.
+    #[error(transparent)]
+    BuildWithoutSpace(DeployError),
     #[error(transparent)]
     RegistryAuth(#[from] InvalidRegistryAuth),
     #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
@@ -60,6 +64,7 @@ impl Failure {
                 error.is_transient() || is_leader_fault || lacks_evidence(status)
             }
             Self::Deploy(error) => error.is_transient(),
+            Self::BuildWithoutSpace(_) => true,
             Self::BuildTimeout => false,
             // The commit is deployed once the secret has been corrected.
             Self::RegistryAuth(_) | Self::Status(_) => true,
@@ -89,18 +94,33 @@ pub(crate) enum Outcome {
     Interrupted,
 }
 
+/// Returns whether this node's disk has space for images. May block.
+type DiskCheck = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// Resources that the syncs of all stacks share.
 pub struct Syncer {
     pub(crate) source: Box<dyn StackSource>,
     clients: ClientFactory,
     admin: Client,
     builds: Semaphore,
+    has_disk_space: DiskCheck,
 }
 
 impl Syncer {
     /// `admin` is used only to build and push images, under the restrictions of each stack.
     pub fn new(source: impl StackSource, clients: ClientFactory, admin: Client) -> Self {
-        Self { source: Box::new(source), clients, admin, builds: Semaphore::new(MAX_BUILDS) }
+        Self {
+            source: Box::new(source),
+            clients,
+            admin,
+            builds: Semaphore::new(MAX_BUILDS),
+            has_disk_space: Arc::new(|| true),
+        }
+    }
+
+    /// Sets the function that returns whether this node has space for images. It may block.
+    pub fn with_disk_check(self, check: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { has_disk_space: Arc::new(check), ..self }
     }
 
     /// Syncs the stack. Fails if the outcome cannot be recorded.
@@ -235,9 +255,11 @@ impl Run<'_> {
 
         let request =
             ApplyStackRequest { spec: Some(stack.spec), prune: spec.prune, ..Default::default() };
-        let mut prepared = timeout(BUILD_TIMEOUT, pipeline.prepare(request))
-            .await
-            .map_err(|_| Failure::BuildTimeout)??;
+        let mut prepared = match timeout(BUILD_TIMEOUT, pipeline.prepare(request)).await {
+            Ok(Ok(prepared)) => prepared,
+            Ok(Err(error)) => return Err(classify(error, &self.syncer.has_disk_space).await),
+            Err(_) => return Err(Failure::BuildTimeout),
+        };
 
         logins.add_to(prepared.request.spec.get_or_insert_default());
 
@@ -260,6 +282,21 @@ impl Run<'_> {
     }
 }
 
+/// Blames the disk for a failed build if it is full. The build's error cannot show that, because a
+/// `RUN` command that fails to write reports only its exit code.
+async fn classify(error: DeployError, has_disk_space: &DiskCheck) -> Failure {
+    if !matches!(error, DeployError::Build { .. }) {
+        return Failure::Deploy(error);
+    }
+
+    let check = Arc::clone(has_disk_space);
+    match tokio::task::spawn_blocking(move || check()).await {
+        Ok(true) => Failure::Deploy(error),
+        // The check is canceled only if the daemon is stopping, which is temporary too.
+        Ok(false) | Err(_) => Failure::BuildWithoutSpace(error),
+    }
+}
+
 fn is_rolled_back_since(service: &Service, time: UnixTime) -> bool {
     let is_rollback = matches!(
         service.update_state(),
@@ -267,4 +304,22 @@ fn is_rolled_back_since(service: &Service, time: UnixTime) -> bool {
     );
     let completed_at = service.update_status.as_ref().and_then(|status| status.completed_at);
     is_rollback && completed_at.is_none_or(|end| UnixTime::from(&end) > time)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_client::image::ImageError;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn failed_build_is_retried_only_if_the_disk_is_full() {
+        for has_space in [true, false] {
+            let error = ImageError::Failed("the command returned a non-zero code".to_owned());
+            let error = DeployError::Build { location: "compose.yaml".to_owned(), error };
+            let check: DiskCheck = Arc::new(move || has_space);
+
+            assert_eq!(classify(error, &check).await.is_temporary(), !has_space);
+        }
+    }
 }
