@@ -16,6 +16,7 @@ use swarm_raft_store::{Store, StoreError, Transaction};
 use swarm_spec::volume::claim;
 
 use crate::budget::CommitBudget;
+use crate::lease::is_singleton;
 
 /// Maximum encoded size of a reported host port in bytes, including its address and name.
 const MAX_HOST_PORT_BYTES: usize = 256;
@@ -111,7 +112,7 @@ fn apply_update(
 
 /// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the
 /// task's own.
-fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
+pub(crate) fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
 
     // A node may report only `NodeRestarted`, and only for a running task. Managers set the other
@@ -120,6 +121,13 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
         || task.state() != TaskState::Running
     {
         status.set_termination_reason(TerminationReason::Unspecified);
+    }
+
+    // The managers have given up on a singleton whose node was unreachable, and the node has killed
+    // it when its lease expired. That says nothing about the service, so it must not count as a crash.
+    let is_given_up = is_singleton(task) && task.desired_state() >= TaskState::Shutdown;
+    if is_given_up && status.state() == TaskState::Failed {
+        status.set_termination_reason(TerminationReason::Evicted);
     }
 
     status.truncate_messages();

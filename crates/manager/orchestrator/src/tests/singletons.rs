@@ -1,6 +1,8 @@
 //! Tests for singleton tasks, which must never run on two nodes at once, even if a node is
 //! unreachable.
 
+use swarm_api::{TaskStatus, TerminationReason};
+
 use super::*;
 
 fn world_with_singleton() -> World {
@@ -25,6 +27,20 @@ fn replacement_starts_after_lease_expires() {
     assert_eq!((next.desired_state(), next.state()), (TaskState::Ready, TaskState::Ready));
     world.advance_secs(1);
     assert_eq!(active_task(&world).state(), TaskState::Running);
+}
+
+#[test]
+fn expired_lease_of_a_replaced_task_is_not_a_crash() {
+    let mut world = world_with_singleton();
+    let task = active_task(&world);
+    let failed = TaskStatus { state: TaskState::Failed.into(), ..TaskStatus::default() };
+    let reason = |task: &Task| crate::task_status::sanitize(task, &failed).termination_reason();
+    assert_eq!(reason(&task), TerminationReason::Unspecified);
+
+    world.set_node_state(&task.node_id, NodeState::NodeDown);
+    world.advance_secs(17);
+    let replaced = world.tasks("db").into_iter().find(|other| other.id == task.id).unwrap();
+    assert_eq!(reason(&replaced), TerminationReason::Evicted);
 }
 
 #[test]
