@@ -41,6 +41,10 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// Additional time for silent nodes during congestion.
 const CONGESTION_GRACE: Duration = Duration::from_secs(30);
+/// Additional time for silent sessions if they are the majority. A leader that accepts no connections
+/// hands over within this time. Marking its nodes down would withdraw all their endpoints, and the
+/// first node to reach the next leader would have no backends left.
+const HANDOVER_GRACE: Duration = Duration::from_secs(4);
 /// Minimum number of delayed nodes that indicates congestion. Fewer may have their own problems, or
 /// may be hostile.
 const MIN_DELAYED_NODES: usize = 10;
@@ -112,9 +116,19 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         let view = shared.store.view();
         shared.machines.retain_members(&view);
 
+        // Nodes that fail together reach their deadlines up to a period apart. During congestion,
+        // they are further apart, and live nodes miss their deadlines too.
         let tolerance = tolerance(shared, &view);
+        let horizon = Instant::now() + period * 2 - tolerance / 2;
+        let mut silent = HashSet::from_iter(shared.sessions.due_at(horizon));
+        silent.extend(missing_since.keys().filter(|id| !shared.sessions.contains(id)).cloned());
+
+        let pauses_eviction =
+            !silent.is_empty() && is_mass_failure(&view, &silent, shared.clock.now());
+        let grace = if pauses_eviction { tolerance.max(HANDOVER_GRACE) } else { tolerance };
+
         let mut down: Vec<IdBuf<Node>> = Vec::new();
-        for session in shared.sessions.overdue(tolerance) {
+        for session in shared.sessions.overdue(grace) {
             if shared.sessions.close(&session) {
                 down.push(session.node_id.clone());
             }
@@ -123,14 +137,6 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {
-            // Nodes that fail together reach their deadlines up to a period apart. During
-            // congestion, they are further apart, and live nodes miss their deadlines too.
-            let horizon = Instant::now() + period * 2 - tolerance / 2;
-            let mut silent: HashSet<IdBuf<Node>> = down.iter().cloned().collect();
-            silent.extend(shared.sessions.due_at(horizon));
-            silent.extend(missing_since.keys().cloned());
-            let pauses_eviction = is_mass_failure(&view, &silent, shared.clock.now());
-
             let change = StateChange {
                 to: NodeState::NodeDown,
                 message: "heartbeat failure",

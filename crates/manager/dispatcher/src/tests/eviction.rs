@@ -31,7 +31,11 @@ async fn pauses_for_a_limited_time_if_most_nodes_fail() {
             sleep_secs(0.3).await;
         }
 
+        // A leader that has lost most nodes gets the time to hand over.
         keep_alive(&leader, &agents[failed..], 6).await;
+        assert_eq!(node_state(&world, "a") == NodeState::NodeDown, expected == 0);
+
+        keep_alive(&leader, &agents[failed..], 4).await;
         assert_eq!(node_state(&world, NODES[failed - 1]), NodeState::NodeDown);
         assert_eq!(paused(&world), expected, "{failed} nodes failed");
 

@@ -199,7 +199,8 @@ async fn address_is_reserved_during_host_restart() {
     let other = || with_separate_data_path("w2", "10.0.0.2", "10.9.0.1");
     let w1 = register(&leader, "w1", "10.0.0.1", original()).await.unwrap();
     drop(w1);
-    sleep_secs(16.0).await;
+    // The other nodes are silent too, which extends the deadline.
+    sleep_secs(20.0).await;
     assert_eq!(node_state(&world, "w1"), NodeState::NodeDown);
     let status = register(&leader, "w2", "10.0.0.2", other()).await.err().unwrap();
     assert!(status.message().contains("10.9.0.1 is already used by node w1"), "{status}");
