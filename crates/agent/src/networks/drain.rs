@@ -142,8 +142,8 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
     Ok(response.into_inner().has_requests)
 }
 
-/// Returns whether `task` stops for good while a node on one of its networks is down. The drain
-/// does not wait for such a node, which still selects the task for a moment after it returns.
+/// Returns whether `task` stops permanently while a node on one of its networks is down. The
+/// drain does not wait for such a node, which still selects the task for a moment after it returns.
 pub fn has_outdated_clients(assignments: &Assignments, task: &Task) -> bool {
     // The task continues if a shutdown of the host is aborted.
     if assignments.tasks.get(task.id()).is_some_and(|current| current.should_run()) {
