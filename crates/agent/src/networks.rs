@@ -12,6 +12,7 @@ mod attachments;
 mod changes;
 pub mod connections;
 pub(crate) mod dns;
+mod down_nodes;
 pub mod drain;
 mod floating;
 pub(crate) mod flows;
@@ -50,7 +51,7 @@ use swarm_overlay_net::{
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 pub use self::host_network::HostNetwork;
@@ -59,6 +60,7 @@ use crate::attachment_set::AttachmentSet;
 use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::changes::Changes;
+use crate::networks::down_nodes::DownNodes;
 use crate::networks::drain::AppliedVersion;
 use crate::networks::in_flight::InFlight;
 use crate::networks::plan::PlanError;
@@ -81,6 +83,7 @@ struct LastApplied {
     outdated: BTreeSet<IdBuf<Network>>,
     /// The nodes whose tasks the tables and the DNS records avoid.
     unreachable: paths::Unreachable,
+    down_nodes: DownNodes,
     /// Version of the assignments and time of the last apply. `None` forces the next one.
     completed: Option<(AppliedVersion, Instant)>,
     /// The assignments of the last apply, unless a part of it failed, and the time of the last one
@@ -354,10 +357,15 @@ impl Networks {
                 None => self.reapply_cached(&cache, &mut last_applied).await,
             }
 
+            // Cached assignments are not applied again to end a grace period. They have no routes to
+            // nodes that are down.
+            let has_assignments = assignments.borrow().is_some();
+            let grace_end = last_applied.down_nodes.next_deadline().filter(|_| has_assignments);
             tokio::select! {
                 () = self.shared.cancel.cancelled() => break,
                 changed = assignments.changed() => if changed.is_err() { break },
                 () = self.shared.reapply.notified() => {}
+                () = sleep_until(grace_end.unwrap_or_else(Instant::now)), if grace_end.is_some() => {}
                 () = sleep(REPAIR_INTERVAL) => continue,
             }
             // Something has changed, so force the next iteration to apply everything. The repair
@@ -404,9 +412,11 @@ impl Networks {
         // Constant changes keep the repair timer from expiring, so they also cause a full apply at
         // its interval. The keys of the tunnels rotate in it.
         let unreachable = self.unreachable();
+        let has_grace_ended = last_applied.down_nodes.update(assignments, Instant::now());
         let baseline = last_applied.baseline.take().filter(|(_, applied_all_at)| {
             applied_all_at.elapsed() < REPAIR_INTERVAL
                 && unreachable == last_applied.unreachable
+                && !has_grace_ended
                 && !self.shared.tunnel_keys.borrow().is_empty()
         });
         let (changes, applied_all_at) = match &baseline {
@@ -536,7 +546,11 @@ impl Networks {
         }
 
         let mut table = plan::network_table(assignments, network, &self.shared.node_id)?;
-        paths::avoid_unreachable(&mut table, last_applied.unreachable.on(network));
+        let unreachable = last_applied.unreachable.on(network);
+        if let Some(previous) = last_applied.tables.get(network.id()) {
+            last_applied.down_nodes.keep_routes(&mut table, previous, assignments, unreachable);
+        }
+        paths::avoid_unreachable(&mut table, unreachable);
 
         // Keys are lost in a reboot. Until the managers send the secret for new ones, a cached
         // network connects only the tasks of this node.

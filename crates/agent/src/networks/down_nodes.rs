@@ -1,0 +1,152 @@
+//! Lets the requests to a node finish after the managers have marked it down. Performs no I/O.
+//!
+//! The tasks of a node whose daemon hangs, or that cannot reach the managers, still work. They get no
+//! new connections once the node is down, but keep their routes for [`GRACE_PERIOD`]. Removing the
+//! routes then resets the remaining connections, so that no client stays with a task that has been
+//! replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use swarm_api::id::Id;
+use swarm_overlay_net::NetworkTable;
+use tokio::time::Instant;
+
+use crate::assignment::Assignments;
+
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
+
+/// The IDs of the nodes that are down, each with the end of its grace period while that lasts.
+#[derive(Debug, Default)]
+pub(super) struct DownNodes(BTreeMap<String, Option<Instant>>);
+
+impl DownNodes {
+    /// Starts and ends grace periods. Returns whether one has ended, which affects all networks.
+    pub fn update(&mut self, assignments: &Assignments, now: Instant) -> bool {
+        let before = std::mem::take(&mut self.0);
+        let mut has_ended = false;
+
+        for peer in assignments.peers.values().filter(|peer| !peer.ready) {
+            let deadline = before.get(&peer.id).copied().unwrap_or(Some(now + GRACE_PERIOD));
+            let remaining = deadline.filter(|deadline| *deadline > now);
+            has_ended |= remaining != deadline;
+            self.0.insert(peer.id.clone(), remaining);
+        }
+        has_ended
+    }
+
+    /// Returns the time at which the next grace period ends.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.0.values().flatten().min().copied()
+    }
+
+    /// Copies the routes to the nodes in their grace period from `previous` to `table`. The clients
+    /// of an `unreachable` node would wait in vain, so it gets none.
+    pub fn keep_routes(
+        &self,
+        table: &mut NetworkTable,
+        previous: &NetworkTable,
+        assignments: &Assignments,
+        unreachable: &BTreeSet<String>,
+    ) {
+        if self.next_deadline().is_none() {
+            return;
+        }
+
+        for peer in &table.peers {
+            let is_in_grace = self.0.get(&peer.id).is_some_and(Option::is_some);
+            if !is_in_grace || unreachable.contains(&peer.id) {
+                continue;
+            }
+
+            // A replacement can have the same static address.
+            let taken = addresses_on_other_nodes(assignments, &table.id, &peer.id);
+            for endpoint in &previous.endpoints {
+                if endpoint.node_address == peer.node_address && !taken.contains(&endpoint.address)
+                {
+                    table.endpoints.push(*endpoint);
+                }
+            }
+        }
+        table.endpoints.sort_unstable_by_key(|endpoint| endpoint.address);
+    }
+}
+
+fn addresses_on_other_nodes(
+    assignments: &Assignments,
+    network_id: &str,
+    node_id: &str,
+) -> BTreeSet<Ipv4Addr> {
+    let endpoints = assignments.endpoints_on(Id::new(network_id));
+    let backends = endpoints.flat_map(|endpoint| &endpoint.backends);
+    let others = backends.filter(|backend| backend.node_id != node_id);
+    others.filter_map(|backend| backend.address.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::networks::plan::network_table;
+    use crate::networks::plan::tests::fixture;
+
+    /// Returns the assignments after n2 was marked down and its tasks were given up.
+    fn after_failure() -> Assignments {
+        let (mut assignments, _) = fixture();
+        for peer in assignments.peers.values_mut() {
+            Arc::make_mut(peer).ready = false;
+        }
+        for endpoint in assignments.endpoints.values_mut() {
+            Arc::make_mut(endpoint).backends.retain(|backend| backend.node_id != "n2");
+        }
+        assignments
+    }
+
+    /// Returns the addresses to which n1 has routes.
+    fn routes(down: &DownNodes, assignments: &Assignments, unreachable: &[&str]) -> Vec<String> {
+        let (healthy, network) = fixture();
+        let previous = network_table(&healthy, &network, Id::new("n1")).unwrap();
+        let mut table = network_table(assignments, &network, Id::new("n1")).unwrap();
+        let unreachable = unreachable.iter().map(|id| (*id).to_owned()).collect();
+
+        down.keep_routes(&mut table, &previous, assignments, &unreachable);
+        table.endpoints.iter().map(|endpoint| endpoint.address.to_string()).collect()
+    }
+
+    #[test]
+    fn down_node_keeps_its_routes_for_one_grace_period() {
+        let assignments = after_failure();
+        let mut down = DownNodes::default();
+        let start = Instant::now();
+        let end = start + GRACE_PERIOD;
+
+        assert!(!down.update(&assignments, start));
+        assert!(!down.update(&assignments, start + GRACE_PERIOD / 2));
+        assert_eq!(down.next_deadline(), Some(end));
+        assert_eq!(routes(&down, &assignments, &[]), ["10.0.1.6", "10.0.1.7"]);
+
+        assert!(down.update(&assignments, end));
+        assert!(!down.update(&assignments, end));
+        assert_eq!(down.next_deadline(), None);
+        assert!(routes(&down, &assignments, &[]).is_empty());
+
+        down.update(&fixture().0, end);
+        down.update(&assignments, end);
+        assert_eq!(down.next_deadline(), Some(end + GRACE_PERIOD), "a second failure");
+    }
+
+    #[test]
+    fn unreachable_nodes_and_reassigned_addresses_lose_their_routes_at_once() {
+        let mut assignments = after_failure();
+        let mut down = DownNodes::default();
+        down.update(&assignments, Instant::now());
+        assert!(routes(&down, &assignments, &["n2"]).is_empty());
+
+        for endpoint in assignments.endpoints.values_mut() {
+            Arc::make_mut(endpoint).backends[0].address = "10.0.1.6".into();
+        }
+        assert_eq!(routes(&down, &assignments, &[]), ["10.0.1.7"]);
+    }
+}
