@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::report::Invariant;
-use crate::run::{LONG_LIVED_NODES, Run};
+use crate::run::{LONG_LIVED_NODES, MANAGERS, Run};
 use crate::usage::{Resource, Sample};
 
 /// Allowed growth, in addition to the margin.
@@ -43,7 +43,13 @@ impl Trend {
 
         let mut trend = Self { early: 0, late: 0 };
         for node in nodes {
-            trend.early += median(samples, &second_quarter, node, resource)?;
+            let mut early = median(samples, &second_quarter, node, resource)?;
+            if resource == Resource::MemoryKib {
+                // A daemon that was restarted in the first half has not filled its caches yet.
+                let peer = median(samples, &second_quarter, long_lived_peer(node), resource)?;
+                early = early.max(peer);
+            }
+            trend.early += early;
             trend.late += median(samples, &last_quarter, node, resource)?;
         }
         Some(trend)
@@ -52,6 +58,12 @@ impl Trend {
     fn is_flat(self, margin: u64) -> bool {
         self.late <= self.early + self.early * TOLERANCE_PERCENT / 100 + margin
     }
+}
+
+/// Returns the node with the same role that is never restarted.
+fn long_lived_peer(node: &str) -> &'static str {
+    let [manager, worker] = LONG_LIVED_NODES;
+    if MANAGERS.contains(&node) { manager } else { worker }
 }
 
 /// Returns the median usage of a node within `period`, or `None` if it has no samples there.
@@ -114,6 +126,8 @@ fn to_csv(samples: &[Sample]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::usage::Usage;
 
@@ -126,6 +140,26 @@ mod tests {
         Trend::of(&samples, Duration::from_secs(100), &["w1"], Resource::Mounts)
             .unwrap()
             .is_flat(12)
+    }
+
+    #[test]
+    fn restarted_daemon_may_grow_only_to_the_size_of_its_peer() {
+        let is_flat = |late: u64| {
+            let usage = |memory| Usage::from([(Resource::MemoryKib, memory)]);
+            let sample = |second| Sample {
+                at: Duration::from_secs(second),
+                nodes: BTreeMap::from([
+                    ("m1".to_owned(), usage(50)),
+                    ("m2".to_owned(), usage(if second < 50 { 20 } else { late })),
+                ]),
+            };
+            let samples: Vec<Sample> = (0..100).map(sample).collect();
+            let trend = Trend::of(&samples, Duration::from_secs(100), &["m2"], Resource::MemoryKib);
+            trend.unwrap().is_flat(0)
+        };
+
+        assert!(is_flat(50));
+        assert!(!is_flat(60));
     }
 
     #[test]

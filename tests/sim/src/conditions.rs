@@ -11,8 +11,10 @@ pub struct NetworkConditions {
     /// Directed pairs (from, to) for which a firewall drops connections. Calls in the other
     /// direction still get their responses.
     pub blocked_connections: BTreeSet<(usize, usize)>,
-    /// Probability that a message is lost.
+    /// Probability that a message is lost without a trace, as when its connection breaks.
     pub loss_rate: f64,
+    /// Probability that a packet is lost. TCP retransmits it, so the message is only late.
+    pub packet_loss_rate: f64,
     /// Probability that a message is duplicated.
     pub duplication_rate: f64,
     /// Probability of a latency spike of up to `max_spike`.
@@ -28,6 +30,7 @@ impl Default for NetworkConditions {
             cut_links: BTreeSet::new(),
             blocked_connections: BTreeSet::new(),
             loss_rate: 0.0,
+            packet_loss_rate: 0.0,
             duplication_rate: 0.0,
             spike_rate: 0.0,
             max_spike: Duration::from_millis(1500),

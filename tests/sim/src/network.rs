@@ -19,6 +19,8 @@ use crate::world::World;
 /// Probability that a cut link rejects a message, like a router without a route, instead of
 /// dropping it.
 const REJECT_PROBABILITY: f64 = 0.3;
+/// The first retransmission timeout of TCP on Linux (`TCP_RTO_MIN`). Each further loss doubles it.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 enum Delivery {
     Arrives(Duration),
@@ -61,7 +63,14 @@ impl World {
             } else {
                 rng.random_range(min..=max)
             };
-            let latency = Duration::from_millis(latency);
+            let mut latency = Duration::from_millis(latency);
+
+            let mut timeout = RETRANSMISSION_TIMEOUT;
+            while conditions.packet_loss_rate > 0.0 && rng.random_bool(conditions.packet_loss_rate)
+            {
+                latency += timeout;
+                timeout *= 2;
+            }
 
             let is_cut = conditions.cut_links.contains(&(from, to));
             if is_cut && rng.random_bool(REJECT_PROBABILITY) {

@@ -28,6 +28,8 @@ const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
 /// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the
 /// five-second restart delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
+/// Time after which a leader repeats a failed upload of a snapshot.
+const UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(300);
 
 pub fn settings(seed: u64) -> Settings {
     // Synchronized clocks differ by at most a second.
@@ -163,12 +165,25 @@ pub async fn wait_on_leader<T>(
     loop {
         match check_on_leader(world, &check).await {
             Ok(value) => return Ok((start.elapsed(), value)),
-            Err(reason) if start.elapsed() > CONVERGE_TIMEOUT => {
-                return Err(format!("progress: {CONVERGE_TIMEOUT:?} after healing: {reason}"));
+            Err(reason) if start.elapsed() > time_limit(world) => {
+                return Err(format!("progress: {:.0?} after healing: {reason}", start.elapsed()));
             }
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
     }
+}
+
+/// Returns the time within which the cluster must converge. An upload that a fault has failed is
+/// deliberately repeated later than any other job.
+fn time_limit(world: &World) -> Duration {
+    let Some((_, leader)) = world.leader() else { return CONVERGE_TIMEOUT };
+    let statuses = leader.controller_statuses.list();
+    let uploads = statuses.iter().find(|status| status.name == "snapshot-uploads");
+
+    if uploads.is_some_and(|status| !status.failing.is_empty()) {
+        return CONVERGE_TIMEOUT + UPLOAD_RETRY_DELAY;
+    }
+    CONVERGE_TIMEOUT
 }
 
 async fn check_on_leader<T>(

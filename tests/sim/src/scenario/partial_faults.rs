@@ -22,8 +22,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a leader must keep its role.
 const OBSERVATION: Duration = Duration::from_secs(8);
-/// Share of the messages that a lossy network drops.
-const LOSS_RATE: f64 = 0.03;
+/// Share of the packets that a lossy network drops.
+const LOSS_RATE: f64 = 0.05;
 
 pub fn settings(seed: u64) -> Settings {
     let host_count = if seed.is_multiple_of(3) { 5 } else { 3 };
@@ -40,7 +40,7 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let blocked = block_leader(&world).await?;
     let stalled = stall_leader(&world).await?;
     stall_follower(&world).await?;
-    lose_messages(&world).await?;
+    lose_packets(&world).await?;
     revert_follower(&world, &recorder).await?;
 
     stop.cancel();
@@ -89,10 +89,10 @@ async fn stall_follower(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-async fn lose_messages(world: &World) -> Result<(), String> {
+async fn lose_packets(world: &World) -> Result<(), String> {
     wait_until_healthy(world).await?;
-    world.conditions().loss_rate = LOSS_RATE;
-    expect_stable_leader(world, "messages were lost").await?;
+    world.conditions().packet_loss_rate = LOSS_RATE;
+    expect_stable_leader(world, "packets were lost").await?;
     world.conditions().heal();
     Ok(())
 }
