@@ -155,7 +155,7 @@ fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {
     match item {
         SnapshotItem { object: Some(object), .. } if object::kind(&object) != Kind::Unknown => {
             let previous_version = None;
-            state.put(state.share_spec(object, previous_version));
+            state.put(state.compact(object, previous_version));
         }
         SnapshotItem { request: Some(request), object: None } => {
             state.record_request(&request.id, request.version);

@@ -289,6 +289,20 @@ async fn slow_subscriber_must_resync() {
 }
 
 #[tokio::test]
+async fn revisions_limit_the_retained_changes_of_services() {
+    for (revisions, is_retained) in [(1, true), (10, false)] {
+        let store = Store::standalone();
+        let mut subscription = store.subscribe();
+        for number in 0..600 {
+            let history = vec![swarm_api::Revision::default(); revisions];
+            let service = Service { id: format!("s{number}"), history, ..Service::default() };
+            create(&store, service).await.unwrap();
+        }
+        assert_eq!(subscription.try_next().is_ok(), is_retained, "{revisions} revisions");
+    }
+}
+
+#[tokio::test]
 async fn rejects_oversized_transaction() {
     let store = Store::standalone();
     let mut large = secret("s1", "a");

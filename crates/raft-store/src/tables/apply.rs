@@ -203,7 +203,7 @@ fn apply_action(
     let meta = Meta { version, created_at, updated_at: Some(now), created_index };
     object::set_meta(&mut object, meta);
 
-    let object = state.share_spec(object, old.as_deref());
+    let object = state.compact(object, old.as_deref());
     state.put(Arc::clone(&object));
     let action = if old.is_some() { Action::Updated } else { Action::Created };
     Ok(Change { action, object, old })

@@ -10,7 +10,7 @@ use imbl::{OrdMap, OrdSet};
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::stack::NAMESPACE_LABEL;
-use swarm_api::{Config, Kind, Network, Node, Object, Secret, Service, Task, TaskSpec};
+use swarm_api::{AuditBatch, Config, Kind, Network, Node, Object, Secret, Service, Task, TaskSpec};
 
 use super::key::Key;
 use super::node_index::NodeIndex;
@@ -303,9 +303,9 @@ impl State {
         self.requests_by_version.iter().map(|(version, id)| (&**id, *version))
     }
 
-    /// Wraps an object for storage. Tasks with the same service and spec version share one spec
+    /// Prepares an object for storage. Tasks with the same service and spec version share one spec
     /// allocation. `old` is the stored version of the object, if the caller has it.
-    pub(crate) fn share_spec(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
+    pub(crate) fn compact(&self, mut object: Object, old: Option<&Object>) -> Arc<Object> {
         if let Some(task) = Task::from_object_mut(&mut object) {
             let stored = old.and_then(Task::from_object).and_then(|old| old.spec.as_ref());
             // An update usually starts from a clone of the stored task, which shares its spec.
@@ -316,6 +316,13 @@ impl State {
             if !is_shared {
                 self.share_task_spec(task);
             }
+        }
+
+        // Decoding and appending leave spare capacity, and the elements of these lists are large.
+        if let Some(service) = Service::from_object_mut(&mut object) {
+            service.history.shrink_to_fit();
+        } else if let Some(batch) = AuditBatch::from_object_mut(&mut object) {
+            batch.events.shrink_to_fit();
         }
         Arc::new(object)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
-use swarm_api::{Kind, Task};
+use swarm_api::{Kind, Service, Task};
 use tokio::sync::watch;
 
 use super::change::{Change, Commit};
@@ -16,9 +16,12 @@ use crate::tables::view::View;
 /// Number of changes retained for lagging and resuming subscribers. Each change holds the previous
 /// object, which totals about 10 MB with large tasks.
 const MAX_BUFFERED_CHANGES: usize = 4096;
+/// Number of service revisions in the retained changes, at about 3 kB each. Every version of a
+/// service holds up to ten, so the limit on changes alone would allow 150 MB.
+const MAX_BUFFERED_REVISIONS: usize = 5120;
 /// Number of changes that the buffer without tasks retains even after the buffer of all changes has
-/// evicted them. The number is smaller than `MAX_BUFFERED_CHANGES`, because these objects are
-/// large: each version of a service holds its revisions, about 60 kB.
+/// evicted them. The number is smaller than `MAX_BUFFERED_CHANGES`, because these objects can be
+/// large.
 const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 
 /// Error for a subscriber that missed commits and must restart from a full view with
@@ -65,6 +68,7 @@ impl History {
 struct RecentCommits {
     commits: VecDeque<Arc<Commit>>,
     change_count: usize,
+    revision_count: usize,
     /// Commits up to this version may be missing.
     evicted_version: u64,
 }
@@ -77,17 +81,21 @@ impl RecentCommits {
 
     fn push(&mut self, commit: Arc<Commit>) {
         self.change_count += commit.changes.len();
+        self.revision_count += count_revisions(&commit);
         self.commits.push_back(commit);
     }
 
-    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes.
-    /// Keeps the latest commit.
+    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes, or
+    /// too many revisions. Keeps the latest commit.
     fn evict(&mut self, limit: usize, max_version: u64) {
-        while self.change_count > limit && self.commits.len() > 1 {
+        while (self.change_count > limit || self.revision_count > MAX_BUFFERED_REVISIONS)
+            && self.commits.len() > 1
+        {
             let Some(oldest) = self.commits.pop_front_if(|c| c.version <= max_version) else {
                 break;
             };
             self.change_count -= oldest.changes.len();
+            self.revision_count -= count_revisions(&oldest);
             self.evicted_version = oldest.version;
         }
     }
@@ -100,6 +108,11 @@ impl RecentCommits {
         let next = self.commits.partition_point(|commit| commit.version <= version);
         Ok(self.commits.get(next))
     }
+}
+
+fn count_revisions(commit: &Commit) -> usize {
+    let services = commit.changes.iter().filter_map(Change::object::<Service>);
+    services.map(|service| service.history.len()).sum()
 }
 
 /// Holds the latest view and recent commits of a store, and notifies subscribers.

@@ -183,7 +183,7 @@ impl Transaction {
         feature_gate::check(GATES, &object, || self.working.0.cluster_version())
             .map_err(|closed| StoreError::Rejected(closed.to_string()))?;
 
-        let object = self.working.0.share_spec(object, old);
+        let object = self.working.0.compact(object, old);
         let before = self.state_mut().put(Arc::clone(&object));
         Ok(self.record_undo((T::KIND, id), before, Some(object)))
     }
