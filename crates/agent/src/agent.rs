@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use swarm_api::id::IdBuf;
@@ -71,6 +71,8 @@ pub struct AgentConfig {
     pub docker_sockets: DockerSockets,
     /// Path to the `swarmd-volume` binary.
     pub volume_program: PathBuf,
+    /// Returns the time by which backups expire, which must ignore a recent forward step of the clock.
+    pub retention_time: fn() -> SystemTime,
     pub http_proxy: HttpProxyConfig,
     pub host_checks: HostChecks,
 }
@@ -150,6 +152,7 @@ impl Agent {
             engine: config.engine.clone(),
             credentials: config.credentials.clone(),
             program: config.volume_program.clone(),
+            retention_time: config.retention_time,
             state_dir: config.state_dir.clone(),
             assignments: assignments.clone(),
         };

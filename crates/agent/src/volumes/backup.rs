@@ -284,7 +284,8 @@ async fn prune(operation: &Operation, repository: Repository) -> Result<Option<S
     // Every dump since that one may be truncated without any sign of it.
     let protected_id = Some(operation.volume.loaded_backup_id.clone()).filter(|id| !id.is_empty());
 
-    let job = Job::Forget { repository, retention, protected_id };
+    let now = (operation.context.retention_time)();
+    let job = Job::Forget { repository, retention, protected_id, now };
     match operation.run_without_progress(&job).await {
         Ok(()) => Ok(None),
         Err(error) if error.kind == ErrorKind::Corrupt => Err(failure(format!(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
@@ -32,6 +33,8 @@ pub struct VolumesConfig {
     pub credentials: Credentials,
     /// Path to the `swarmd-volume` binary.
     pub program: PathBuf,
+    /// Returns the time by which backups expire.
+    pub retention_time: fn() -> SystemTime,
     /// The agent's directory, which is deleted when the node leaves its cluster.
     pub state_dir: PathBuf,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
@@ -54,6 +57,7 @@ pub struct Context {
     pub credentials: Credentials,
     pub node_id: IdBuf<Node>,
     pub program: PathBuf,
+    pub retention_time: fn() -> SystemTime,
     pub state_dir: PathBuf,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub reports: Reports,
@@ -76,13 +80,21 @@ pub struct Context {
 
 impl Context {
     pub fn new(config: VolumesConfig) -> Self {
-        let VolumesConfig { node_id, engine, credentials, program, state_dir, assignments } =
-            config;
+        let VolumesConfig {
+            node_id,
+            engine,
+            credentials,
+            program,
+            retention_time,
+            state_dir,
+            assignments,
+        } = config;
         Self {
             node_id,
             engine,
             credentials,
             program,
+            retention_time,
             state_dir,
             assignments,
             reports: Reports::default(),

@@ -28,6 +28,7 @@ mod forget;
 mod key;
 mod lock;
 mod node;
+mod order;
 mod owner;
 mod pack;
 mod progress;

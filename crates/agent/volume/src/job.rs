@@ -67,6 +67,8 @@ pub enum Job {
         /// ID of a snapshot that is kept in addition. If it is missing or incomplete and the newest
         /// one is a dump, the job fails.
         protected_id: Option<String>,
+        /// The time by which snapshots expire. Those with a later date are kept and not counted.
+        now: SystemTime,
     },
     /// Lists the snapshots, oldest first. A repository that does not exist has none.
     List { repository: Repository },

@@ -216,8 +216,9 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
                 backup::CreateOptions { origin, hostname, consistency, dump, accept_shrink };
             Ok(vec![backup::create(&repository, &source, &options, control)?])
         }
-        Job::Forget { repository, retention, protected_id } => {
-            backup::forget(&repository, retention, protected_id.as_deref()).map(|()| Vec::new())
+        Job::Forget { repository, retention, protected_id, now } => {
+            backup::forget(&repository, retention, protected_id.as_deref(), now)
+                .map(|()| Vec::new())
         }
         Job::List { repository } => backup::list(&repository),
         Job::Restore { repository, snapshot, destination, min_free_bytes } => {

@@ -53,7 +53,8 @@ fn default_node<'v>(
         .ok_or_else(ApiError::no_leader)
 }
 
-/// Returns the backups of the volume `name` in `target`, oldest first.
+/// Returns the backups of the volume `name` in `target`, in the order of their creation. After a
+/// clock step, that is not the order of their times.
 pub(crate) async fn read(
     reader: &dyn BackupReader,
     view: &View,
@@ -78,10 +79,7 @@ pub(crate) async fn read(
         ))
     })?;
 
-    let mut backups: Vec<_> =
-        backups.iter().filter_map(|b| sanitize_backup(b, UnixTime::MAX)).collect();
-    backups.sort_by_key(created_at);
-    Ok(backups)
+    Ok(backups.iter().filter_map(|backup| sanitize_backup(backup, UnixTime::MAX)).collect())
 }
 
 /// Returns the time of a backup.

@@ -115,7 +115,8 @@ impl RepositoryClient for ProcessClient {
     ) -> BoxFuture<'a, Result<(), AccessError>> {
         Box::pin(async move {
             let retention = Retention { last: keep, ..Retention::default() };
-            let job = |repository| Job::Forget { repository, retention, protected_id: None };
+            let now = std::time::SystemTime::now();
+            let job = |repository| Job::Forget { repository, retention, protected_id: None, now };
             self.run(repository, job).await?;
             Ok(())
         })

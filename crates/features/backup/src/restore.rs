@@ -98,8 +98,9 @@ pub async fn restore(
 fn record_latest_backup(volume: &mut Volume, target: &str, latest: &Backup) {
     let status = volume.backup.get_or_insert_default();
     let known_time = status.last.as_ref().map(repository::created_at);
+    let is_known = status.last.as_ref().is_some_and(|last| last.id == latest.id);
 
-    if known_time < Some(repository::created_at(latest)) {
+    if !is_known && known_time < Some(repository::created_at(latest)) {
         target.clone_into(&mut status.target);
         status.last = Some(latest.clone());
     }
@@ -118,7 +119,27 @@ fn check_confirmed(
             volume.hostname
         )));
     }
+    if may_still_serve(view, volume) && !request.force {
+        return Err(ApiError::Conflict(format!(
+            "node {} is down, but its task may still be serving clients from volume {}: check \
+             that it is not, and use --yes to replace the data",
+            volume.hostname,
+            volume.name()
+        )));
+    }
     Ok(())
+}
+
+/// Returns whether a task on a node that is down was using the volume, and is not being replaced. The
+/// node may have lost only its daemon. A singleton ends with its lease.
+fn may_still_serve(view: &View, volume: &Volume) -> bool {
+    let Some(node) = view.owner_of(volume).filter(|node| node.is_down()) else { return false };
+    view.tasks_by_node(node.id()).any(|task| {
+        task.state() == TaskState::Running
+            && task.should_run()
+            && task.spec.as_deref().is_some_and(|spec| !spec.singleton)
+            && task.volumes.iter().any(|binding| binding.volume_id == volume.id)
+    })
 }
 
 /// Sets the command that loads a dump into the volume `name`. Without one, the tasks would start on
@@ -277,15 +298,20 @@ fn check_not_outdated(
     Ok(())
 }
 
-/// Returns the requested backup. `backups` must be sorted by time.
+/// Returns the requested backup. `backups` must be sorted by creation.
 fn select_backup<'b>(
     backups: &'b [Backup],
     request: &RestoreVolumeRequest,
 ) -> Result<&'b Backup, ApiError> {
     let prefix = &request.backup_id;
     let latest = request.at.as_ref().map_or(UnixTime::MAX, UnixTime::from);
-    let mut matches = backups
-        .iter()
+    let mut candidates: Vec<&Backup> = backups.iter().collect();
+    if request.at.is_some() {
+        // A backup that is dated too early would otherwise be selected for every later time.
+        candidates.sort_by_key(|backup| repository::created_at(backup));
+    }
+    let mut matches = candidates
+        .into_iter()
         .rev()
         .filter(|backup| backup.id.starts_with(prefix) && repository::created_at(backup) <= latest);
 

@@ -198,6 +198,7 @@ impl Member {
             attachments: host.attachments.clone(),
             docker_sockets: docker::task_sockets(&host.args),
             volume_program: host.volume_program.clone(),
+            retention_time: || Clock::system().retention_time().into(),
             http_proxy: host.network.http_proxy.clone(),
             host_checks: crate::problems::for_agent(host.clone()),
         })

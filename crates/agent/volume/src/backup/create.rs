@@ -17,7 +17,7 @@ use super::shrink::{self, Candidate};
 use super::snapshot::{CONSISTENCY_TAG, check_not_reverted, read_all, summarize};
 use super::source::Source;
 use super::tree::{Step, Trees};
-use super::{damage, owner};
+use super::{damage, order, owner};
 use crate::control::Control;
 use crate::job::{DumpRun, Event, Repository, Snapshot};
 
@@ -85,6 +85,8 @@ fn try_create(
         if let Err(error) = check_not_reverted(repository, earlier.last()) {
             control.emit(&Event::Warning(error.message));
         }
+
+        order::append(&mut snapshot, &earlier);
 
         let source = Source::new(dir, origin.clone(), backend.clone(), control)?;
         let size = source.total_bytes();

@@ -6,6 +6,7 @@
 //! newest one. That is nothing for an unchanged volume, and at most one snapshot's data.
 
 use std::collections::HashSet;
+use std::time::SystemTime;
 
 use rustic_core::BlobId;
 use rustic_core::jiff::Zoned;
@@ -30,6 +31,7 @@ struct Rules<'a> {
     protected_id: Option<&'a str>,
     /// The cluster to whose snapshots the policy applies.
     owner: &'a str,
+    now: Zoned,
 }
 
 /// The outcome of the rules.
@@ -49,8 +51,11 @@ pub fn forget(
     repository: &Repository,
     retention: Retention,
     protected_id: Option<&str>,
+    now: SystemTime,
 ) -> Result<()> {
-    let rules = Rules { policy: Policy::new(retention)?, protected_id, owner: &repository.owner };
+    let policy = Policy::new(retention)?;
+    let now = Zoned::try_from(now).map_err(other)?;
+    let rules = Rules { policy, protected_id, owner: &repository.owner, now };
     let (files, handle) = repository::open(repository)?;
     files.backend.verify_writes();
 
@@ -96,19 +101,19 @@ fn delete_expired(files: &Files, handle: Handle, rules: &Rules<'_>) -> Result<()
     prune::prune(files, &handle)
 }
 
-/// Applies the rules to `snapshots`, which must be sorted by time. Reads only their trees.
+/// Applies the rules to `snapshots`, which must be sorted by creation. Reads only their trees.
 fn plan(
     files: &Files,
     index: &Index,
     snapshots: &[SnapshotFile],
     rules: &Rules<'_>,
 ) -> Result<Plan> {
-    let now = Zoned::now();
+    let now = &rules.now;
     let mut trees = Trees::new(files, index);
     let incomplete = find_incomplete(&mut trees, index, snapshots)?;
 
     let own = owner::own_snapshots(snapshots, rules.owner);
-    let Some(newest) = own.iter().rfind(|snapshot| is_past(snapshot, &now)) else {
+    let Some(newest) = own.iter().rfind(|snapshot| is_past(snapshot, now)) else {
         return Ok(Plan::default());
     };
     if incomplete.contains(&newest.id) {
@@ -118,14 +123,12 @@ fn plan(
         check_protected(id, snapshots, &incomplete)?;
     }
 
-    let expired = rules.policy.expired(&own, &incomplete, &now);
+    let expired = rules.policy.expired(&own, &incomplete, now);
     let mut expired = files.backend.convert("apply the retention policy", expired)?;
     expired.retain(|snapshot| Some(snapshot.id.to_hex().as_str()) != rules.protected_id);
 
     let regular = own.iter().rfind(|snapshot| {
-        is_past(snapshot, &now)
-            && shrink::is_regular(snapshot)
-            && !incomplete.contains(&snapshot.id)
+        is_past(snapshot, now) && shrink::is_regular(snapshot) && !incomplete.contains(&snapshot.id)
     });
     let mut plan = Plan::default();
     for snapshot in expired {

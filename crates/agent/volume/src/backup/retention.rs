@@ -10,12 +10,14 @@ use rustic_core::repofile::{SnapshotFile, SnapshotId};
 use rustic_core::{KeepOptions, RusticResult};
 
 use super::error::{Result, other};
+use super::order;
 use super::shrink::is_regular;
 use crate::job::Retention;
 
 /// A policy that keeps at least one snapshot.
 pub struct Policy {
     keep: KeepOptions,
+    last: usize,
     min_age_seconds: i64,
 }
 
@@ -34,12 +36,13 @@ impl Policy {
             .keep_weekly(keep_count(weekly))
             .keep_monthly(keep_count(monthly))
             .keep_yearly(keep_count(yearly));
-        Ok(Self { keep, min_age_seconds: i64::try_from(min_age_seconds).unwrap_or(i64::MAX) })
+        let min_age_seconds = i64::try_from(min_age_seconds).unwrap_or(i64::MAX);
+        Ok(Self { keep, last: last.max(1) as usize, min_age_seconds })
     }
 
     /// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a
     /// node whose clock was ahead would otherwise cause the deletion of the backup that was just
-    /// created.
+    /// created. `snapshots` must be sorted by creation.
     pub fn expired<'s>(
         &self,
         snapshots: &'s [SnapshotFile],
@@ -57,8 +60,15 @@ impl Policy {
 
         let mut kept = HashSet::new();
         for group in groups {
-            let decisions = self.keep.apply(group, now)?.into_iter();
-            kept.extend(decisions.filter(|decision| decision.keep).map(|kept| kept.snapshot.id));
+            kept.extend(group.iter().rev().take(self.last).map(|snapshot| snapshot.id));
+
+            // The library sorts by time. If that contradicts the order, either date may be wrong.
+            for candidates in [order::without_postdated(&group), group] {
+                let decisions = self.keep.apply(candidates, now)?.into_iter();
+                kept.extend(
+                    decisions.filter(|decision| decision.keep).map(|kept| kept.snapshot.id),
+                );
+            }
         }
 
         let newest_expirable = now.timestamp().as_second().saturating_sub(self.min_age_seconds);
@@ -84,6 +94,27 @@ mod tests {
     use rustic_core::jiff::SignedDuration;
 
     use super::*;
+    use crate::backup::order::tests::{at_hour, created_at};
+
+    /// Returns the indexes of the snapshots that have expired at the hour `now`.
+    fn expired(retention: Retention, hours: &[i64], now: i64) -> Vec<usize> {
+        let snapshots = created_at(hours);
+        let policy = Policy::new(retention).unwrap();
+        let expired = policy.expired(&snapshots, &HashSet::new(), &at_hour(now)).unwrap();
+
+        let is_expired = |index: &usize| expired.iter().any(|s| s.id == snapshots[*index].id);
+        (0..hours.len()).filter(is_expired).collect()
+    }
+
+    #[test]
+    fn wrong_dates_displace_no_backup() {
+        let last = Retention { last: 2, ..Retention::default() };
+        assert_eq!(expired(last, &[1, 2, 3, -50, 4], 5), [0, 1], "one is backdated");
+
+        let daily = Retention { daily: 2, ..Retention::default() };
+        assert!(expired(daily, &[1, 25, 100, 200, 300], 26).is_empty(), "the clock is ahead");
+        assert_eq!(expired(daily, &[1, 47, 25, 49], 50), [0], "a wrong date has come");
+    }
 
     #[test]
     fn future_snapshot_does_not_displace_the_latest_backup() {

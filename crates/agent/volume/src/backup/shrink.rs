@@ -43,7 +43,7 @@ pub struct Candidate<'a> {
 }
 
 /// Records the sizes of the dump in `snapshot`, and marks it if it has shrunk. `earlier` must be
-/// sorted by time. `own` identifies the cluster.
+/// sorted by creation. `own` identifies the cluster.
 pub fn assess(
     snapshot: &mut SnapshotFile,
     candidate: &Candidate<'_>,

@@ -8,7 +8,7 @@ use rustic_core::repofile::SnapshotFile;
 
 use super::error::{Result, corrupt, other};
 use super::repository::{self, Files, Handle};
-use super::{damage, owner, shrink};
+use super::{damage, order, owner, shrink};
 use crate::job::{ErrorKind, JobError, Repository, Snapshot};
 
 /// Prefix of the tag that records how consistency was ensured.
@@ -48,7 +48,7 @@ pub fn is_dump(snapshot: &SnapshotFile) -> bool {
 /// Reads all snapshots, oldest first.
 pub fn read_all(files: &Files, handle: &Handle) -> Result<Vec<SnapshotFile>> {
     let mut snapshots = files.backend.convert("read the snapshots", handle.get_all_snapshots())?;
-    snapshots.sort_by_key(|snapshot| (snapshot.time.timestamp(), snapshot.id));
+    order::sort(&mut snapshots);
     Ok(snapshots)
 }
 

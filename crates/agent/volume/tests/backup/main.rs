@@ -10,6 +10,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
@@ -78,7 +79,9 @@ impl Fixture {
     async fn forget(&self, last: u32) -> Result<(), JobError> {
         let retention = Retention { last, ..Retention::default() };
         let repository = self.repository.clone();
-        run(Job::Forget { repository, retention, protected_id: None }).await.map(drop)
+        run(Job::Forget { repository, retention, protected_id: None, now: SystemTime::now() })
+            .await
+            .map(drop)
     }
 
     async fn restore(&self, id: Option<&str>, min_free_bytes: u64) -> Result<PathBuf, JobError> {
@@ -193,7 +196,9 @@ async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
     let before = fixture.list().await.unwrap();
     let retention = Retention { last: 1, min_age_seconds: 3600, ..Retention::default() };
     let repository = fixture.repository.clone();
-    run(Job::Forget { repository, retention, protected_id: None }).await.unwrap();
+    run(Job::Forget { repository, retention, protected_id: None, now: SystemTime::now() })
+        .await
+        .unwrap();
     assert_eq!(fixture.list().await.unwrap(), before, "recent backups are kept");
     fixture.forget(1).await.unwrap();
     assert!(fixture.files("data").iter().map(|(size, _)| size).sum::<u64>() < 310_000);

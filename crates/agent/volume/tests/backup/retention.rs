@@ -1,7 +1,5 @@
 //! The backups that retention must not delete.
 
-use std::time::SystemTime;
-
 use swarm_volume::job::DumpRun;
 
 use super::damage::Fault;
@@ -127,6 +125,7 @@ async fn shrunk_dump_and_missing_verified_dump_displace_nothing() {
         repository: fixture.repository.clone(),
         retention: Retention { last: 1, ..Retention::default() },
         protected_id: Some("0".repeat(64)),
+        now: SystemTime::now(),
     };
     assert!(run(job).await.unwrap_err().message.contains("last verified backup"));
     assert_eq!(fixture.list().await.unwrap().len(), 3);

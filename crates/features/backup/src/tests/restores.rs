@@ -35,7 +35,7 @@ impl BackupReader for TwoBackups {
                 created_at: Some(UnixTime::from_nanos(n * 10).into()),
                 ..Default::default()
             };
-            Ok(vec![backup(2), backup(1)])
+            Ok(vec![backup(1), backup(2)])
         })
     }
 }
@@ -79,6 +79,29 @@ async fn selects_the_backup_before_changing_anything() {
         assert_eq!((&*operation.backup_id, &*operation.node_id), (expected, "a"));
         cancel(&context, "data").await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn data_that_a_down_node_may_still_serve_needs_a_confirmation() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let binding = VolumeBinding { volume_id: stored(&context, "data").id, ..Default::default() };
+    let task = Task {
+        id: "db".into(),
+        node_id: "a".into(),
+        spec: Some(TaskSpec::default().into()),
+        desired_state: TaskState::Running.into(),
+        status: Some(TaskStatus { state: TaskState::Running.into(), ..Default::default() }),
+        volumes: vec![binding],
+        ..Task::default()
+    };
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
+    set_down(&context, "a").await;
+
+    let unconfirmed = RestoreVolumeRequest { force: false, ..request("data", "") };
+    let error = message(restore::restore(&context, &reader(), unconfirmed).await);
+    assert!(error.contains("may still be serving"), "{error}");
+    restore::restore(&context, &reader(), request("data", "")).await.unwrap();
 }
 
 #[tokio::test]
