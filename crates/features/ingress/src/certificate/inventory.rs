@@ -9,8 +9,8 @@ use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, Node,
-    RouteCertificate, Secret, Service, id,
+    Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
+    Node, RouteCertificate, Secret, Service, id,
 };
 use swarm_ca::CaError;
 use swarm_ca::http::HttpAuthority;
@@ -30,6 +30,8 @@ const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Maximum number of retained certificates. Hosts that never got one are removed first, because an
 /// operator can add any number of them, and then the oldest.
 pub(super) const MAX_UNUSED: usize = 1000;
+/// Twice the lifetime that a certificate from the cluster's CA normally has.
+const MAX_REMAINING_LIFETIME: Duration = Duration::from_secs(180 * 24 * 3600);
 /// Maximum number of certificates in one transaction.
 const BATCH_SIZE: usize = 32;
 /// Interval between checks for due renewals and removals.
@@ -160,7 +162,8 @@ fn plan(
 ) -> Result<Vec<Write>, CaError> {
     let Some(cluster) = view.cluster() else { return Ok(Vec::new()) };
     let entitlements = &Entitlements::new(view);
-    let planner = Planner { view, cluster, authority, entitlements, now, clock_lag };
+    let planner =
+        Planner { view, cluster, authority, entitlements, now, retention_time, clock_lag };
     let requested = source::requested(view);
 
     let mut writes = Vec::new();
@@ -272,6 +275,8 @@ struct Planner<'a> {
     authority: &'a HttpAuthority,
     entitlements: &'a Entitlements<'a>,
     now: SystemTime,
+    /// Earlier than `now` for a day after a forward step of the clock.
+    retention_time: UnixTime,
     /// See [`Clock::lag`].
     clock_lag: Duration,
 }
@@ -310,9 +315,10 @@ impl Planner<'_> {
 
         // A clock that was reset would replace a good certificate with an expired one.
         let is_clock_reset = certificate.current.is_some() && self.cluster.was_created_after(now);
-        if !is_clock_reset && needs_cluster_certificate(certificate, selected.is_some(), now) {
-            let issued = self.authority.issue_extended(&host, self.now, self.clock_lag)?;
-            exposure::replace_current(certificate, Some(schedule::with_renewal_time(issued, now)));
+        let is_due = needs_cluster_certificate(certificate, selected.is_some(), now)
+            || lives_too_long(certificate, now + self.clock_lag);
+        if !is_clock_reset && is_due {
+            exposure::replace_current(certificate, Some(self.issue(&host)?));
 
             // For another issuer, this certificate is only a substitute, and the request remains
             // open.
@@ -326,6 +332,18 @@ impl Planner<'_> {
         }
         exposure::request_renewal(certificate, now);
         Ok(())
+    }
+
+    /// Issues a certificate from the cluster's CA. After a recent step of the clock, either time may
+    /// be the right one, so it is valid at both.
+    fn issue(&self, host: &str) -> Result<IssuedCertificate, CaError> {
+        let now = UnixTime::from(self.now);
+        let start = self.retention_time.min(now);
+        let extension = now.saturating_duration_since(start) + self.clock_lag;
+
+        let issued = self.authority.issue_extended(host, start.into(), extension)?;
+        let renew_at = issued.expires_at() - issued.lifetime().saturating_sub(extension) / 3;
+        Ok(IssuedCertificate { renew_at: Some(renew_at.into()), ..issued })
     }
 
     /// Replaces the current certificate if the secrets have changed. It remains in use if they are
@@ -370,6 +388,15 @@ fn set_problem(
         certificate.failure = Some(failure);
         schedule::end_order(certificate);
     }
+}
+
+/// Returns whether the cluster's CA has issued the certificate during a large step of the clock, which
+/// is now over. Some clients reject a long lifetime.
+fn lives_too_long(certificate: &Certificate, now: UnixTime) -> bool {
+    certificate.current.as_ref().is_some_and(|current| {
+        current.issuer() == CertificateIssuer::Cluster
+            && current.expires_at() > now + MAX_REMAINING_LIFETIME
+    })
 }
 
 /// Returns whether the cluster's CA must issue the certificate, if only until the selected issuer

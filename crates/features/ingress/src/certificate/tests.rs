@@ -167,6 +167,27 @@ async fn certificate_from_a_clock_that_is_behind_is_valid_at_both_times() {
 }
 
 #[tokio::test]
+async fn certificate_from_a_clock_that_is_ahead_is_valid_at_both_times() {
+    let mut world = World::new(Cluster::default()).await;
+    world.add_route(None).await.unwrap();
+
+    let time = std::sync::Arc::new(parking_lot::Mutex::new(world.now));
+    let source = time.clone();
+    let clock = swarm_controller::clock::Clock::with_steps(move || *source.lock());
+    *time.lock() += 900 * DAY;
+    inventory::pass(&world.store, &clock).await.unwrap();
+
+    for now in [world.now, world.now + 900 * DAY] {
+        assert_eq!(world.certificate().unwrap().state(now.into()), CertificateState::Valid);
+    }
+    *time.lock() += DAY;
+    assert!(!inventory::pass(&world.store, &clock).await.unwrap(), "it is not due again");
+
+    world.advance(Duration::ZERO).await;
+    assert!(world.current().lifetime() < 100 * DAY, "the corrected clock replaces it");
+}
+
+#[tokio::test]
 async fn acme_state_survives_redeployment_until_retention_ends() {
     let mut world = World::new(acme_cluster()).await;
     world.add_route(None).await.unwrap();
