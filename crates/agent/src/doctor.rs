@@ -125,6 +125,7 @@ impl Doctor {
     }
 
     fn current_assignments(&self) -> Arc<Assignments> {
-        self.assignments.borrow().clone().unwrap_or_default()
+        let latest = self.assignments.borrow().clone().unwrap_or_default();
+        crate::networks::down_nodes::without_last_resort(latest)
     }
 }

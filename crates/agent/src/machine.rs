@@ -3,7 +3,7 @@
 //!
 //! The stamp increases after the managers have accepted the daemon, continuously while tasks use
 //! managed volumes, and once more after the last one has stopped. A missing or damaged stamp is
-//! unknown, which never counts as older.
+//! reported as 0, and the managers then treat the managed volumes as outdated.
 //!
 //! In the other direction, the node remembers the version of the cluster state. If all managers are
 //! reverted together, only the other nodes can notice.

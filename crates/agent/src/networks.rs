@@ -12,7 +12,7 @@ mod attachments;
 mod changes;
 pub mod connections;
 pub(crate) mod dns;
-mod down_nodes;
+pub(crate) mod down_nodes;
 pub mod drain;
 mod floating;
 pub(crate) mod flows;
@@ -357,8 +357,8 @@ impl Networks {
                 None => self.reapply_cached(&cache, &mut last_applied).await,
             }
 
-            // Cached assignments are not applied again to end a grace period. They have no routes to
-            // nodes that are down.
+            // Cached assignments are not applied again to end a grace period. Their first table has
+            // kept no earlier routes.
             let has_assignments = assignments.borrow().is_some();
             let grace_end = last_applied.down_nodes.next_deadline().filter(|_| has_assignments);
             tokio::select! {
@@ -550,6 +550,7 @@ impl Networks {
         if let Some(previous) = last_applied.tables.get(network.id()) {
             last_applied.down_nodes.keep_routes(&mut table, previous, assignments, unreachable);
         }
+        last_applied.down_nodes.remove_lost_backends(&mut table, unreachable);
         paths::avoid_unreachable(&mut table, unreachable);
 
         // Keys are lost in a reboot. Until the managers send the secret for new ones, a cached

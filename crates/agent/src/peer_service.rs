@@ -83,7 +83,12 @@ impl PeerService {
             return Ok(node_id.to_owned());
         }
 
-        let message = format!("node {node_id} is not a known peer of this node");
+        let message = if self.assignments.borrow().is_none() {
+            "the node knows no peers yet, because it has not reached a leader since it started"
+                .into()
+        } else {
+            format!("node {node_id} is not a known peer of this node")
+        };
         Err(Status::permission_denied(message))
     }
 }

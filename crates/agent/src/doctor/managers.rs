@@ -46,7 +46,7 @@ impl Check<Doctor> for ManagerSession {
             let remedy = "run 'swarmctl leave' and then 'swarmctl join' on this machine";
             report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
         } else if node.session.borrow().connection.is_none() {
-            let cause = "no manager is reachable from this node";
+            let cause = "no manager is reachable from this node, or they have no leader";
             let remedy = "check that a majority of the managers are running and that their ports \
                           are reachable; if their addresses have changed, run 'swarmctl cluster \
                           set-managers ADDRESS' on this node";

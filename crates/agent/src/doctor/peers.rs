@@ -10,7 +10,7 @@ use prost::Message;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::timestamp;
 use swarm_api::{Network, Node, PeerAssignment};
-use swarm_problem::node::{NODE_DOWN, incoming};
+use swarm_problem::node::{CLOCK_SKEW, NODE_DOWN, incoming};
 use swarm_problem::{
     CHECK_FAILED, DIAGNOSIS_TIMEOUT, Kind, Object, PROBE_TIMEOUT, Problem, Report, Severity,
 };
@@ -36,11 +36,6 @@ const NODE_UNREACHABLE: Kind = Kind::new(
     "node-unreachable",
     Severity::Unknown,
     "A node does not respond to the node that runs `doctor`.",
-);
-const CLOCK_SKEW: Kind = Kind::new(
-    "clock-skew",
-    Severity::Warning,
-    "The clocks of two nodes differ by more than two seconds.",
 );
 const ENDPOINTS_DIFFER: Kind = Kind::new(
     "endpoints-differ",
@@ -228,18 +223,28 @@ fn compare_peer(
         Err(error) => {
             let kind = if peer.ready { NODE_UNREACHABLE } else { NODE_DOWN };
             let object = Object { id: peer.id.clone(), ..Object::named("node", &peer.hostname) };
-            let remedy = format!(
-                "check that swarmd is running on that node and that TCP {} is reachable",
-                peer.listen_addr
-            );
-            let entry = report.add(&kind, object, error.to_string(), remedy);
-            // The managers may not have noticed yet that the node is down.
+            let entry = report.add(&kind, object, error.to_string(), unreachable_remedy(peer));
+            // The managers may not have noticed yet that the node is down. A wrong clock on either
+            // side fails the TLS handshake.
             if peer.ready {
-                entry.caused_by(&NODE_DOWN, &peer.id);
+                entry
+                    .caused_by(&NODE_DOWN, &peer.id)
+                    .caused_by(&CLOCK_SKEW, &peer.id)
+                    .caused_by(&CLOCK_SKEW, &local.node_id);
             }
         }
     }
     report.problems
+}
+
+fn unreachable_remedy(peer: &PeerAssignment) -> String {
+    // A worker behind a router need not accept connections.
+    let condition = if peer.translated && !peer.manager {
+        "it can connect to the managers".to_owned()
+    } else {
+        format!("TCP {} is reachable", peer.listen_addr)
+    };
+    format!("check that swarmd is running on that node and that {condition}")
 }
 
 fn check_clock_skew(peer: &PeerAssignment, skew: Duration, report: &mut Report) {

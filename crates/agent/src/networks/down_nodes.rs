@@ -1,14 +1,18 @@
-//! Lets the requests to a node finish after the managers have marked it down. Performs no I/O.
+//! Traffic to the nodes that the managers have marked down. Performs no I/O.
 //!
-//! The tasks of a node whose daemon hangs, or that cannot reach the managers, still work. They get no
-//! new connections once the node is down, but keep their routes for [`GRACE_PERIOD`]. Removing the
-//! routes then resets the remaining connections, so that no client stays with a task that has been
-//! replaced.
+//! The tasks of a node whose daemon hangs, or that cannot reach the managers, still work:
+//!
+//! - They keep their routes for [`GRACE_PERIOD`], so that their requests can finish. Removing a route
+//!   then resets the remaining connections, and their clients find other tasks.
+//! - If a service has no others, the managers list its task as ready: the *last resort*. It keeps its
+//!   route, and gets new connections for as long as packets reach its node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::Backend;
 use swarm_api::id::Id;
 use swarm_overlay_net::NetworkTable;
 use tokio::time::Instant;
@@ -70,7 +74,49 @@ impl DownNodes {
             }
         }
         table.endpoints.sort_unstable_by_key(|endpoint| endpoint.address);
+        table.endpoints.dedup_by_key(|endpoint| endpoint.address);
     }
+
+    /// Removes the backends on nodes that are both down and `unreachable`, even the last one, so that
+    /// new connections fail instead of timing out.
+    pub fn remove_lost_backends(&self, table: &mut NetworkTable, unreachable: &BTreeSet<String>) {
+        let is_lost = |id: &String| unreachable.contains(id) && self.0.contains_key(id);
+        for peer in table.peers.iter().filter(|peer| is_lost(&peer.id)) {
+            let on_node = table.endpoints.iter().filter(|e| e.node_address == peer.node_address);
+            let lost: BTreeSet<Ipv4Addr> = on_node.map(|endpoint| endpoint.address).collect();
+
+            for vip in &mut table.vips {
+                vip.backends.retain(|backend| !lost.contains(backend));
+            }
+        }
+    }
+}
+
+/// Returns `assignments` without readiness for the tasks on nodes that are down. A probe that fails
+/// to reach them shows no further problem.
+pub(crate) fn without_last_resort(mut assignments: Arc<Assignments>) -> Arc<Assignments> {
+    let down = assignments.peers.values().filter(|peer| !peer.ready);
+    let down: BTreeSet<String> = down.map(|peer| peer.id.clone()).collect();
+    if down.is_empty() {
+        return assignments;
+    }
+
+    let is_last_resort = |backend: &Backend| backend.ready && down.contains(&backend.node_id);
+    let Assignments { endpoints, http, .. } = Arc::make_mut(&mut assignments);
+    for endpoint in endpoints.values_mut() {
+        if !endpoint.backends.iter().any(is_last_resort) {
+            continue;
+        }
+
+        // A service that uses its last resort has no other ready task.
+        for backend in &mut Arc::make_mut(endpoint).backends {
+            backend.ready = false;
+        }
+        if let Some(routed) = http.services.get_mut(&endpoint.service_id) {
+            Arc::make_mut(routed).backends.clear();
+        }
+    }
+    assignments
 }
 
 fn addresses_on_other_nodes(
@@ -86,8 +132,6 @@ fn addresses_on_other_nodes(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::networks::plan::network_table;
     use crate::networks::plan::tests::fixture;
@@ -135,6 +179,27 @@ mod tests {
         down.update(&fixture().0, end);
         down.update(&assignments, end);
         assert_eq!(down.next_deadline(), Some(end + GRACE_PERIOD), "a second failure");
+    }
+
+    #[test]
+    fn last_resort_is_selected_until_its_node_is_unreachable() {
+        let (mut assignments, network) = fixture();
+        assignments.peers = after_failure().peers;
+        for endpoint in assignments.endpoints.values_mut() {
+            Arc::make_mut(endpoint).backends.retain(|backend| backend.task_id == "t2");
+        }
+        let mut down = DownNodes::default();
+        down.update(&assignments, Instant::now());
+
+        let mut table = network_table(&assignments, &network, Id::new("n1")).unwrap();
+        down.remove_lost_backends(&mut table, &BTreeSet::new());
+        assert_eq!((table.vips[0].backends.len(), table.endpoints.len()), (1, 1));
+
+        down.remove_lost_backends(&mut table, &BTreeSet::from(["n2".to_owned()]));
+        assert_eq!((table.vips[0].backends.len(), table.endpoints.len()), (0, 1));
+
+        let probed = without_last_resort(Arc::new(assignments));
+        assert!(probed.endpoints.values().all(|endpoint| !endpoint.backends[0].ready));
     }
 
     #[test]

@@ -303,17 +303,18 @@ fn remote_endpoints(
     let mut routes: HashMap<&Id<Node>, Ipv4Addr> = HashMap::new();
     for node in nodes {
         let node_id = Id::new(&node.id);
-
-        // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
-        let is_up = assignments.peers.get(node_id).is_some_and(|peer| peer.ready);
-        if is_up && node_id != local_id {
+        if node_id != local_id {
             routes.insert(node_id, node.node_address);
         }
     }
 
     let mut endpoints = Vec::new();
     for backend in services.iter().flat_map(|service| &service.backends) {
-        if let Some(&node_address) = routes.get(backend.node_id())
+        // Omit endpoints on nodes that are down, so that clients reconnect to other backends. The
+        // managers mark one as ready only if there is no other.
+        let is_up = assignments.peers.get(backend.node_id()).is_some_and(|peer| peer.ready);
+        if (is_up || backend.ready)
+            && let Some(&node_address) = routes.get(backend.node_id())
             && let Ok(address) = backend.address.parse()
         {
             endpoints.push(RemoteEndpoint { address, node_address });
@@ -469,11 +470,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn omits_endpoints_on_down_nodes() {
+    fn routes_only_the_last_resort_on_down_nodes() {
         let (mut assignments, network) = fixture();
         Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).ready = false;
         let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
-        assert!(table.endpoints.is_empty());
+        let remote: Vec<_> = table.endpoints.iter().map(|e| e.address.to_string()).collect();
+        assert_eq!(remote, ["10.0.1.6"]);
         assert_eq!(table.peers.len(), 1, "down node should remain a peer");
     }
 

@@ -3,6 +3,10 @@
 //!
 //! A task is a backend while it is *routable*: its address is valid. A backend is *starting* once
 //! its container has started, and *ready* while it accepts requests.
+//!
+//! A node that is down may have lost only its daemon or its connection to the managers. If its task
+//! is not being replaced, for example because of a volume, that task is the *last resort*: it counts
+//! as ready while the service has no other task to select.
 
 pub(crate) mod attachments;
 
@@ -223,6 +227,9 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
         if has_static_addresses {
             remove_superseded(view, backends);
         }
+        if !backends.iter().any(|backend| backend.ready || backend.starting) {
+            select_last_resort(view, backends);
+        }
         // Sort so that changes in store order do not produce spurious updates.
         backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
     }
@@ -233,6 +240,13 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
         .into_iter()
         .map(|id| build_endpoint(view, service, backends.remove(&id).unwrap_or_default(), id))
         .collect()
+}
+
+fn select_last_resort(view: &View, backends: &mut [Backend]) {
+    for backend in backends {
+        let task = view.get::<Task>(backend.task_id());
+        backend.ready = task.is_some_and(|task| is_last_resort(view, task));
+    }
 }
 
 pub(super) fn has_static_address(task: &Task) -> bool {
@@ -440,10 +454,20 @@ pub(super) fn is_ready(view: &View, task: &Task) -> bool {
         && !is_node_down(view, task)
 }
 
+/// Returns whether the task was serving when its node went down, and is not being replaced.
+pub(super) fn is_last_resort(view: &View, task: &Task) -> bool {
+    task.state() == TaskState::Running
+        && task.should_run()
+        && !task.canary
+        && task.status.as_ref().is_none_or(|status| !status.stopping)
+        && view.node_of(task).is_some_and(Node::is_down)
+}
+
 /// Returns whether the task has a container. Includes stopping tasks, so that their names still
 /// resolve.
 fn has_container(view: &View, task: &Task) -> bool {
-    (TaskState::Starting..=TaskState::Running).contains(&task.state()) && !is_node_down(view, task)
+    let has_started = (TaskState::Starting..=TaskState::Running).contains(&task.state());
+    (has_started && !is_node_down(view, task)) || is_last_resort(view, task)
 }
 
 /// Returns whether the container has started and run its hooks, but is not yet healthy or

@@ -43,6 +43,7 @@ pub mod usage;
 mod validate_node;
 mod volume;
 mod wake;
+mod wrong_clocks;
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, resume_unwind};

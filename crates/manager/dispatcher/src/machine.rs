@@ -7,7 +7,7 @@
 //! |---|---|
 //! | The node's session keeps sending heartbeats from another address | Clone |
 //! | Older stamp, another address | Clone |
-//! | Older stamp, same address | Reverted disk: its managed volumes are outdated |
+//! | Older stamp and the same address, or a lost stamp | Reverted disk: its managed volumes are outdated |
 //! | Another boot and another address | Moved, once the node is down and its lease has expired |
 //! | Anything else | The same machine |
 
@@ -171,7 +171,7 @@ pub(crate) async fn admit(
         let Some(node) = view.get::<Node>(node_id) else { return Ok(None) };
         let is_same_address = listen_addr(node) == address;
         let is_same_boot = stored_machine(node).is_none_or(|old| old.boot_id == machine.boot_id);
-        let is_older = machine.disk_stamp != 0 && machine.disk_stamp < shared.machines.stamp(node);
+        let is_older = machine.disk_stamp < shared.machines.stamp(node);
 
         // The open session is a rival if it may belong to another machine: it has another address,
         // or the request has an older disk.
@@ -190,7 +190,9 @@ pub(crate) async fn admit(
         if is_concurrent && is_same_place && is_same_boot {
             return Err(Status::unavailable("the node has a newer session"));
         }
-        if request.is_clone || is_concurrent || (is_older && !is_same_address) {
+        // A lost stamp leaves the age of the volumes in doubt, but is no evidence of a clone.
+        let is_older_copy = is_older && !is_same_address && machine.disk_stamp != 0;
+        if request.is_clone || is_concurrent || is_older_copy {
             // A clone that advertises the node's address differs only in the source of its packets.
             let source = remote.filter(|_| is_same_address).map(|ip| ip.to_string());
             return Err(shared.machines.reject(node, source.as_ref().unwrap_or(address)));

@@ -9,8 +9,8 @@ use swarm_problem::{Object, Report};
 use swarm_raft_store::View;
 use tokio::time::Instant;
 
-use crate::Dispatcher;
 use crate::session::Session;
+use crate::{Dispatcher, wrong_clocks};
 
 /// Stores the report in the node's session, replacing the previous one.
 pub(crate) fn record(session: &Session, report: &ProblemReport, now: UnixTime) {
@@ -23,6 +23,8 @@ impl Dispatcher {
     pub fn node_problems(&self, view: &View) -> Report {
         let now = self.shared.clock.now();
         let mut report = Report::default();
+        wrong_clocks::report(view, &mut report);
+
         for node in view.all::<Node>() {
             self.shared.machines.report_clone(node, &mut report);
 

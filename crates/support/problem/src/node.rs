@@ -29,6 +29,11 @@ pub const NODE_CLONED: Kind = Kind::new(
     Severity::Error,
     "A second machine uses the identity of a node, and is rejected.",
 );
+pub const CLOCK_SKEW: Kind = Kind::new(
+    "clock-skew",
+    Severity::Warning,
+    "The clocks of two nodes differ by more than two seconds.",
+);
 pub const NODE_NOT_REPORTING: Kind = Kind::new(
     "node-not-reporting",
     Severity::Unknown,

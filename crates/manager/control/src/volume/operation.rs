@@ -106,6 +106,9 @@ fn ready_owner<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError
         None if volume.node_id().is_none() => "has no current copy".to_owned(),
         None => format!("is on node {hostname}, which was removed"),
         Some(node) if !node.is_ready() => format!("is on node {hostname}, which is not ready"),
+        Some(_) if volume.is_reverted() => {
+            format!("is outdated, because node {hostname} was reverted to an older disk")
+        }
         Some(_) if volume.condition() == VolumeCondition::Missing => {
             format!("no longer exists on node {hostname}")
         }

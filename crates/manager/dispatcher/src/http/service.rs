@@ -11,7 +11,7 @@ use swarm_api::{
 use swarm_raft_store::View;
 use swarm_spec::route::AuthResolver;
 
-use crate::endpoint::is_ready;
+use crate::endpoint::{is_last_resort, is_ready};
 
 /// Resolves the references of routes in one view.
 pub(super) struct Resolver<'a> {
@@ -36,11 +36,16 @@ impl<'a> Resolver<'a> {
             }
         }
 
+        let mut backends = backends(self.view, service);
+        if backends.is_empty() {
+            backends = select_backends(self.view, service, is_last_resort);
+        }
+
         HttpServiceAssignment {
             service_id: service.id.clone(),
             service_name: service.spec_name().to_owned(),
             routes,
-            backends: backends(self.view, service),
+            backends,
             split: traffic_split(service),
             wakeable: service.is_wakeable(),
             digest: 0,
@@ -89,6 +94,14 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
 
 /// Returns the ready tasks in the ingress network, ordered by ID.
 pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
+    select_backends(view, service, is_ready)
+}
+
+fn select_backends(
+    view: &View,
+    service: &Service,
+    is_selected: fn(&View, &Task) -> bool,
+) -> Vec<HttpBackend> {
     // When a service goes to sleep, the reconciler removes its tasks only in the next commit. A
     // request that arrives in between must wait for a new task, not reach one that is stopping.
     if service.is_sleeping() {
@@ -97,7 +110,7 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
     let Some(ingress) = view.ingress_network() else { return Vec::new() };
 
     let mut backends = Vec::new();
-    for task in view.tasks_by_service(service.id()).filter(|task| is_ready(view, task)) {
+    for task in view.tasks_by_service(service.id()).filter(|task| is_selected(view, task)) {
         // Skip a canary task that was superseded or rolled back. The proxy would count it as a
         // stable task, and send it requests until it is shut down.
         if task.canary && !service.is_current_task(task) {

@@ -110,17 +110,37 @@ fn endpoint_lists_addresses_and_ready_backends() {
 }
 
 #[test]
-fn stopping_or_down_task_is_not_ready() {
+fn stopping_task_is_not_ready() {
     let world = world_with_web_service();
     let ready = |w: &World| endpoint(w, "b", ("web", "ingress")).unwrap().backends[0].ready;
     assert!(ready(&world));
-    world.set_node_state("a", NodeState::NodeDown);
-    assert!(!ready(&world));
-    world.set_node_state("a", NodeState::NodeReady);
     world.edit::<Task>("t0001", |t| t.set_desired_state(TaskState::Shutdown));
     assert!(!ready(&world), "task should be routable for existing connections but not ready");
     world.report_state("t0001", TaskState::Shutdown);
     assert!(endpoint(&world, "b", ("web", "ingress")).unwrap().backends.is_empty());
+}
+
+#[test]
+fn task_on_down_node_is_ready_only_as_the_last_resort() {
+    let mut world = World::new(&["a", "b"]);
+    world.create_service("web", 2, |spec| spec.routes = vec![Default::default()]);
+    world.converge();
+    let ready_nodes = |world: &World| {
+        let endpoints = crate::service_endpoints(&world.store.view(), &world.get_service("web"));
+        let ready = endpoints[0].backends.iter().filter(|backend| backend.ready);
+        let mut nodes: Vec<String> = ready.map(|backend| backend.node_id.clone()).collect();
+        nodes.sort();
+        nodes
+    };
+
+    world.set_node_state("a", NodeState::NodeDown);
+    assert_eq!(ready_nodes(&world), ["b"]);
+    world.set_node_state("b", NodeState::NodeDown);
+    assert_eq!(ready_nodes(&world), ["a", "b"]);
+
+    let given_up = world.tasks("web").into_iter().find(|task| task.node_id == "a").unwrap();
+    world.edit::<Task>(&given_up.id, |task| task.set_desired_state(TaskState::Shutdown));
+    assert_eq!(ready_nodes(&world), ["b"]);
 }
 
 #[test]
@@ -236,7 +256,7 @@ fn endpoints_are_cached_until_changed() {
         "a node without its tasks should not invalidate the cache"
     );
     world.set_node_state("a", NodeState::NodeDown);
-    assert!(matches!(endpoint(&world).item(), Item::Endpoint(e) if !e.backends[0].ready));
+    assert!(!Arc::ptr_eq(&first, &endpoint(&world)));
     world.remove::<swarm_api::Service>("web");
     assert!(matches!(endpoint(&world).item(), Item::Endpoint(e) if e.pending_delete));
     world.report_state("t0001", TaskState::Shutdown);

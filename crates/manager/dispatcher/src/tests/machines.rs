@@ -116,8 +116,7 @@ async fn new_leader_rejects_older_copy_of_absent_node() {
 async fn accepts_restart_reboot_and_new_path() {
     let renumbered = Host { boot_id: ORIGINAL.boot_id, ..COPY };
     let rerouted = Host { source: COPY.source, ..ORIGINAL };
-    let without_stamp = Host { stamp: 0, ..REBOOTED };
-    for host in [ORIGINAL, REBOOTED, renumbered, rerouted, without_stamp] {
+    for host in [ORIGINAL, REBOOTED, renumbered, rerouted] {
         let world = World::new(&["a"]);
         let leader = start_dispatcher(&world.store);
         let _previous = register(&leader, ORIGINAL).await.unwrap();
@@ -163,7 +162,7 @@ async fn moved_node_waits_for_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn reverted_disk_takes_volumes_out_of_use() {
-    for (stamp, is_reverted) in [(12, false), (11, true)] {
+    for (stamp, is_reverted) in [(12, false), (11, true), (0, true)] {
         let mut world = World::new(&["a"]);
         world.create_service("db", 1, with_volume);
         world.converge();

@@ -130,6 +130,8 @@ fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
     assert_eq!(backend_count(), 2);
     world.set_node_state("b", NodeState::NodeDown);
     assert_eq!(backend_count(), 1);
+    world.set_node_state("c", NodeState::NodeDown);
+    assert_eq!(backend_count(), 2, "tasks that are not replaced are the last resort");
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! Reports the nodes whose clocks are so wrong that certificates fail. `doctor` cannot connect to
+//! such a node to compare the clocks, but its session may be older than the error.
+
+use std::time::Duration;
+
+use swarm_api::{Node, duration};
+use swarm_ca::MAX_SKEW;
+use swarm_problem::node::CLOCK_SKEW;
+use swarm_problem::{Object, Report};
+use swarm_raft_store::View;
+
+/// Reports the nodes that disagree with the majority, which can include the leader.
+pub(crate) fn report(view: &View, report: &mut Report) {
+    let mut nodes: Vec<&Node> = view.all::<Node>().filter(|node| node.is_ready()).collect();
+    nodes.sort_by_key(|node| skew_ms(node));
+
+    // In a tie, the clock that is closer to the leader's is taken for the correct one.
+    let middle = [nodes.get(nodes.len().saturating_sub(1) / 2), nodes.get(nodes.len() / 2)];
+    let median = middle.into_iter().flatten().min_by_key(|node| skew_ms(node).unsigned_abs());
+    let Some(median) = median else { return };
+
+    for node in &nodes {
+        let difference = Duration::from_secs(skew_ms(node).abs_diff(skew_ms(median)) / 1000);
+        if difference <= MAX_SKEW {
+            continue;
+        }
+
+        let direction = if skew_ms(node) > skew_ms(median) { "ahead of" } else { "behind" };
+        let cause = format!(
+            "its clock is {} {direction} that of node {}, so certificates can be rejected",
+            duration::format(difference),
+            median.trusted_name()
+        );
+        let object = Object { name: node.trusted_name().into(), ..Object::of(*node) };
+        report.add(&CLOCK_SKEW, object, cause, "synchronize all nodes with the same time server");
+    }
+}
+
+/// Returns how far the node's clock is ahead of the leader's.
+fn skew_ms(node: &Node) -> i64 {
+    node.status.as_ref().map_or(0, |status| status.clock_skew_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_orchestrator::testing::World;
+
+    use super::*;
+
+    const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
+
+    fn blamed(skews: [i64; 3]) -> Vec<String> {
+        let world = World::new(&["a", "b", "c"]);
+        for (id, skew) in ["a", "b", "c"].into_iter().zip(skews) {
+            world.edit::<Node>(id, |node| node.status.get_or_insert_default().clock_skew_ms = skew);
+        }
+
+        let mut found = Report::default();
+        report(&world.store.view(), &mut found);
+        found.problems.iter().map(|problem| problem.object_id().to_owned()).collect()
+    }
+
+    #[test]
+    fn blames_the_minority_even_if_it_is_the_leader() {
+        assert_eq!(blamed([0, 0, WEEK_MS]), ["c"]);
+        assert_eq!(blamed([0, -WEEK_MS, -WEEK_MS - 1000]), ["a"]);
+        assert_eq!(blamed([0, -WEEK_MS, WEEK_MS]), ["b", "c"]);
+        assert!(blamed([0, 0, 3_600_000]).is_empty());
+    }
+}
