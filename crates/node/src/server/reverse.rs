@@ -2,7 +2,8 @@
 //! `proto/rpc/reverse.proto` describes the protocol.
 //!
 //! A worker listens for requests on the connection of its session. Each end opens a new connection
-//! for the data, so that a transfer cannot delay heartbeats.
+//! for the data, so that a transfer cannot delay heartbeats. If that manager stops accepting new
+//! connections, the session survives, so a worker behind a router then listens on another one.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -38,6 +39,8 @@ const MAX_FROM_MANAGERS: usize = 512;
 const MAX_FROM_WORKERS: usize = 256;
 /// Delay before a worker listens again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval at which a worker behind a router checks that its manager accepts connections.
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The reverse connections of a node.
 #[derive(Clone)]
@@ -66,14 +69,49 @@ impl ReverseConnections {
 
         let mut session = self.session.clone();
         let mut current = next_session(&mut session, None).await;
+        let mut listening_on = current.clone();
         loop {
             // The listener outlasts its session, which ends when the managers lose their quorum.
-            let next = tokio::select! {
-                next = next_session(&mut session, Some(&current)) => next,
-                never = listener.run(&current) => match never {},
+            listening_on = tokio::select! {
+                next = next_session(&mut session, Some(&current)) => {
+                    current = next;
+                    current.clone()
+                }
+                other = self.wait_for_better_manager(&listening_on) => other,
+                never = listener.run(&listening_on) => match never {},
             };
-            current = next;
         }
+    }
+
+    /// Returns a connection to another manager once that of `current` accepts no new ones.
+    async fn wait_for_better_manager(&self, current: &Connection) -> Connection {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            if !self.is_translated_worker() || self.accepts_connections(&current.manager_addr).await
+            {
+                continue;
+            }
+
+            let managers = self.managers.borrow().clone();
+            for addr in managers.into_iter().filter(|addr| *addr != current.manager_addr) {
+                if self.accepts_connections(&addr).await
+                    && let Ok(channel) = self.credentials.manager_channel(&addr)
+                {
+                    tracing::info!(manager = addr, "listening for connections on another manager");
+                    return Connection { channel, manager_addr: addr, ..current.clone() };
+                }
+            }
+        }
+    }
+
+    fn is_translated_worker(&self) -> bool {
+        let session = self.session.borrow();
+        let node = session.message.as_ref().and_then(|message| message.node.as_ref());
+        node.is_some_and(|node| node.is_translated() && node.role() == NodeRole::Worker)
+    }
+
+    async fn accepts_connections(&self, manager_addr: &str) -> bool {
+        self.credentials.probe_manager(manager_addr).await.is_ok()
     }
 }
 

@@ -181,6 +181,11 @@ impl Credentials {
         self.channel_with_server_name(addr, node_id)
     }
 
+    /// Like [`Self::probe`], but for any manager, at the address that [`Self::manager_channel`] uses.
+    pub async fn probe_manager(&self, addr: &str) -> Result<(), CaError> {
+        self.probe(&self.dial_addr(addr), MANAGER_OU).await
+    }
+
     /// Verifies that node `node_id` accepts connections at exactly `addr` (`host:port`). Takes at
     /// most six seconds.
     pub async fn probe(&self, addr: &str, node_id: &str) -> Result<(), CaError> {
