@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use swarm_api::Task;
 use swarm_api::time::timestamp;
+use swarm_api::{NodeRole, Task};
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
 use swarm_problem::{CHECK_FAILED, DIAGNOSIS_TIMEOUT, Object, Problem, Report};
@@ -23,8 +23,7 @@ const PORT_CLOSED: &str = "port-closed";
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
 /// The codes of problems that the watched status of a service shows sooner.
 const IN_STATUS: [&str; 2] = ["service-degraded", "update-paused"];
-const NO_LEADER: &str = "service replica counts and other cluster state: requires a manager in a \
-                         cluster with a leader";
+const NOT_A_MANAGER: &str = "service replica counts and other cluster state: requires a manager";
 
 /// Result of all checks.
 #[derive(Debug, Default)]
@@ -50,15 +49,16 @@ impl Client {
         task_errors: TaskErrors,
     ) -> Result<Diagnosis, Status> {
         let mut node = self.node();
-        let of_leader = async {
-            if info.control_available { Some(self.problems_of_leader().await) } else { None }
-        };
+        // A manager without a leader must report that, and not pass with the checks of a worker.
+        let is_manager = info.control_available || info.role() == NodeRole::Manager;
+        let of_leader =
+            async { if is_manager { Some(self.problems_of_leader().await) } else { None } };
         let (response, listed) = tokio::join!(node.diagnose(DiagnoseRequest {}), of_leader);
 
         let mut report = response?.into_inner();
         match listed {
             Some(listed) => merge(&mut report, listed),
-            None => report.skipped_checks.push(NO_LEADER.into()),
+            None => report.skipped_checks.push(NOT_A_MANAGER.into()),
         }
 
         let mut notes = Vec::new();
