@@ -34,10 +34,11 @@ mod timeline;
 mod trend;
 mod usage;
 
+use std::os::unix::process::CommandExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
-use support::{Cluster, busybox, eventually, workspace};
+use support::{Cluster, binary, busybox, eventually, workspace};
 use swarm_lab::Lab;
 
 use crate::https::HttpsClient;
@@ -141,9 +142,16 @@ fn remove_on_interrupt(lab: Lab) {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(tokio::signal::ctrl_c()).expect("failed to handle SIGINT");
-        if let Err(error) = lab.down(&|_| {}) {
-            eprintln!("soak: {error}");
-        }
+
+        // Replacing the process ends the clients first. Without the lab, their requests would follow
+        // the machine's default route.
+        let error = Command::new("sh")
+            .args(["-c", &format!(r#""$0" lab down; exit {INTERRUPTED_EXIT_CODE}"#)])
+            .arg(binary("swarmctl"))
+            .env("SWARM_LAB", lab.name())
+            .env("SWARM_LAB_ROOT", lab.dir().parent().expect("a lab is below its root"))
+            .exec();
+        eprintln!("soak: failed to remove the lab: {error}");
         std::process::exit(INTERRUPTED_EXIT_CODE);
     });
 }
