@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use swarm_api::id::Id;
 use swarm_api::nat::UNENCRYPTED_ACROSS_NAT;
 use swarm_api::time::to_std;
-use swarm_api::{NetworkAssignment, NetworkProbeResult, NetworkSpec, PeerAssignment, PeerPath};
+use swarm_api::{
+    Backend, NetworkAssignment, NetworkProbeResult, NetworkSpec, Node, PeerAssignment, PeerPath,
+};
 use swarm_overlay_net::NetError;
 use swarm_problem::{Kind, Object, Report, Severity};
 
@@ -65,7 +68,10 @@ pub(super) async fn check(node: &Doctor, assignments: &Assignments) -> Report {
     let unconfirmed = node.path_monitor.unconfirmed_peers().await;
     while let Some((network, outcome)) = probes.next().await {
         match outcome {
-            Ok(probe) => {
+            Ok(mut probe) => {
+                for state in [assignments, &node.current_assignments()] {
+                    remove_unsettled_paths(&mut probe, state, &network, &node.node_id);
+                }
                 for _ in &probe.paths {
                     report.count("paths between nodes");
                 }
@@ -87,6 +93,27 @@ pub(super) async fn check(node: &Doctor, assignments: &Assignments) -> Report {
 
     summarize(problems, &mut report);
     report
+}
+
+/// Removes the unanswered paths with an end that has no started container in the network. That node
+/// is joining or leaving it, as during a rolling update. All nodes stay in the ingress network.
+fn remove_unsettled_paths(
+    probe: &mut NetworkProbeResult,
+    assignments: &Assignments,
+    network: &NetworkAssignment,
+    local_id: &Id<Node>,
+) {
+    if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
+        return;
+    }
+
+    let backends = assignments.endpoints_on(network.id()).flat_map(|endpoint| &endpoint.backends);
+    let started = backends.filter(|backend| backend.ready || backend.starting);
+    let settled: BTreeSet<&Id<Node>> = started.map(Backend::node_id).collect();
+
+    probe.paths.retain(|path| {
+        path.rtt.is_some() || (settled.contains(local_id) && settled.contains(path.node_id()))
+    });
 }
 
 /// Adds a problem for each path, or a single one if many paths of the same networks have the same
@@ -286,6 +313,21 @@ mod tests {
         assert_eq!(problem, "no reply to probe packets");
         let prefix = "check that UDP port 4790 of 192.0.2.2 is reachable from this node";
         assert_eq!(remedy, format!("{prefix}, through the interface that receives the replies"));
+    }
+
+    #[test]
+    fn ignores_the_silence_of_nodes_that_join_or_leave() {
+        let (assignments, network) = crate::networks::plan::tests::fixture();
+        let silent_peers = |local_id: &str| -> Vec<String> {
+            let paths =
+                ["n2", "n9"].map(|id| PeerPath { node_id: id.into(), ..Default::default() });
+            let mut probe = NetworkProbeResult { paths: paths.into(), ..Default::default() };
+            remove_unsettled_paths(&mut probe, &assignments, &network, Id::new(local_id));
+            probe.paths.into_iter().map(|path| path.node_id).collect()
+        };
+
+        assert_eq!(silent_peers("n1"), ["n2"]);
+        assert!(silent_peers("n8").is_empty());
     }
 
     #[test]
