@@ -27,6 +27,11 @@ fn managers_converge_after_faults() {
 }
 
 #[test]
+fn task_that_a_wrong_clock_has_postponed_starts() {
+    run_passing(&["--scenario", "managers", "--seed", "664369000"]);
+}
+
+#[test]
 fn volumes_keep_one_current_copy() {
     let runs = ["1", "2", "3", "4"]
         .map(|seed| run_passing(&["--scenario", "volumes", "--seed", seed, "--storm", "60"]));

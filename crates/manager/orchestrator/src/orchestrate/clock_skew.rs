@@ -12,7 +12,7 @@ use prost_types::Timestamp;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{Node, Service, Volume};
+use swarm_api::{Node, Service, Task, Volume};
 use swarm_controller::clock::Clock;
 
 use crate::pass::Pass;
@@ -117,11 +117,18 @@ pub(crate) fn correct_service(pass: &mut Pass<'_>, service_id: &Id<Service>) {
 /// between a task's timestamps.
 pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     let mut skewed = Vec::new();
+    let mut postponed = Vec::new();
     for task in pass.tasks_of_service(service_id) {
         let skew = status_time(task).saturating_duration_since(pass.now);
         if skew > MAX_SKEW {
             skewed.push((task.id().to_owned(), skew));
+        } else if let Some(time) = corrected_start(task, pass.now) {
+            postponed.push((task.id().to_owned(), time));
         }
+    }
+
+    for (id, time) in postponed {
+        pass.edit_task(&id, |task| task.start_after = Some(time.into()));
     }
 
     for (id, skew) in skewed {
@@ -133,4 +140,15 @@ pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &Id<Service>) 
             }
         });
     }
+}
+
+/// Returns the new start time of a task that was created by a clock that was ahead. A report of its
+/// node can replace the status's timestamp before that has shown the skew.
+fn corrected_start(task: &Task, now: UnixTime) -> Option<UnixTime> {
+    let created_at = UnixTime::from(task.meta.as_ref()?.created_at.as_ref()?);
+    let start_after = UnixTime::from(task.start_after.as_ref()?);
+    let start = now + start_after.saturating_duration_since(created_at);
+
+    // A corrected time precedes the creation, so the correction is not repeated.
+    (start_after + MAX_SKEW >= created_at && start + MAX_SKEW < created_at).then_some(start)
 }
