@@ -70,10 +70,18 @@ impl Outcome {
     /// standard error.
     pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");
-        let error = self.stderr.trim_end().to_owned();
+
+        // A call that is retried for long enough reports that first, as when a daemon restarts.
+        let lines = self.stderr.trim_end().lines().skip_while(|line| is_retry_notice(line));
+        let error = Vec::from_iter(lines).join("\n");
+
         // Indented lines are the log and the remedy of a failed task.
         let errors = error.lines().filter(|line| !line.starts_with("    "));
         assert_eq!(errors.count(), 1, "expected one error on stderr: {self:#?}");
         error
     }
+}
+
+fn is_retry_notice(line: &str) -> bool {
+    line.starts_with("waiting for ")
 }
