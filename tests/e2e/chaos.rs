@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use support::{Cluster, check_kernel_state, eventually_within};
 
-use load::{Load, Partition};
+use load::{Load, Partition, log_time};
 
 const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
 /// Duration of a partition. Long enough for the managers to mark the node down and reschedule its
@@ -139,15 +139,19 @@ fn inject_faults(cluster: &Cluster, stop: &AtomicBool) -> Vec<Partition> {
     for round in 0.. {
         let node = NODES[(round / 2 + 3) % NODES.len()];
         if round % 2 == 0 {
+            println!("{} killing the daemon of {node}", log_time(Instant::now()));
             cluster.lab().kill(node).expect("failed to kill daemon");
             cluster.lab().start(node).expect("failed to start daemon");
         } else {
             let started_at = Instant::now();
             cluster.lab().disconnect(node).expect("failed to partition node");
             let isolated_at = Instant::now();
+            println!("{} disconnected {node}", log_time(isolated_at));
+
             std::thread::sleep(PARTITION_DURATION);
             cluster.lab().reconnect(node).expect("failed to heal partition");
             partitions.push(Partition { node, started_at, isolated_at, healed_at: Instant::now() });
+            println!("{} reconnected {node}", log_time(Instant::now()));
         }
         std::thread::sleep(FAULT_INTERVAL);
         if stop.load(Ordering::Relaxed) {

@@ -115,11 +115,16 @@ impl<'a> TestRun<'a> {
             filterset.push_str(&format!(" - ({tests})"));
         }
 
-        let result = process::run(nextest.arg("--filterset").arg(filterset));
         for (tests, reason) in exclusions {
             println!("skipped: {tests}, because {reason}");
         }
-        result.context("some tests failed")
+
+        // The failures must be the last output, because a CI system may show only that. The error
+        // of `process::run` would follow them with the whole filterset.
+        nextest.arg("--filterset").arg(filterset);
+        let status = nextest.status().context("failed to run nextest")?;
+        ensure!(status.success(), "some tests failed ({status})");
+        Ok(())
     }
 
     /// Translates the filters to nextest's syntax.

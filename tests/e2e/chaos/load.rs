@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Scope, sleep};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use support::{Cluster, Container};
@@ -106,18 +106,17 @@ impl Load {
     pub fn report(&self, partitions: &[Partition]) -> Report {
         let requests = self.requests.lock();
         let (mut partition_failures, mut failed) = (0, Vec::new());
-        let first = requests.iter().map(|r| r.started_at).min();
         for request in requests.iter() {
             match &request.outcome {
                 Err(_) if partitions.iter().any(|c| request.is_explained_by(c)) => {
                     partition_failures += 1
                 }
                 Err(failure) => {
-                    let offset = first.map(|first| request.started_at - first).unwrap_or_default();
+                    let time = log_time(request.started_at);
                     let elapsed = request.finished_at - request.started_at;
                     let (node, service) = (&request.node, &request.service);
                     failed.push(format!(
-                        "{offset:.1?} {node} to {service}, {elapsed:.1?}: {:?}: {}",
+                        "{time} {node} to {service}, {elapsed:.1?}: {:?}: {}",
                         failure.stage, failure.reason
                     ));
                 }
@@ -174,6 +173,11 @@ impl fmt::Display for Report {
              {slowest:.1?}"
         )
     }
+}
+
+/// Returns a past instant in the format of the daemons' logs.
+pub fn log_time(instant: Instant) -> prost_types::Timestamp {
+    (SystemTime::now() - instant.elapsed()).into()
 }
 
 /// Resolves a name with two attempts, like the C library resolver.
