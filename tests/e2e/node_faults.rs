@@ -90,6 +90,39 @@ fn removed_volume_survives_a_start_with_a_wrong_clock(cluster: &Cluster) {
 
 #[test]
 #[ignore = "needs root"]
+fn leader_with_a_wrong_clock_hands_over() {
+    let cluster = Cluster::new(3, 0);
+    let managers = ["m1", "m2", "m3"];
+    let wait_until_ready = || {
+        for manager in managers {
+            let list = "swarmctl node ls --format '{{.Status}}'";
+            wait_for_output(&cluster, manager, list, "Ready\nReady\nReady");
+        }
+    };
+
+    // The first clock fault of a host restarts its daemon, which would cause an election by itself.
+    for manager in managers {
+        cluster.lab_command("fault", &["clock", manager, "1"]).ok();
+        wait_until_ready();
+    }
+    cluster.lab_command("heal", &[]).ok();
+
+    // At 80 days ahead its certificate is due for renewal, and those of the others are still valid.
+    let former = eventually("a leader is elected", || cluster.leader("m1"));
+    let observer = if former == "m1" { "m2" } else { "m1" };
+    cluster.lab_command("fault", &["clock", &former, "6912000"]).ok();
+    eventually("another manager leads", || {
+        let leader = cluster.leader(observer)?;
+        if leader == former { Err(leader) } else { Ok(()) }
+    });
+    wait_for_output(&cluster, observer, "swarmctl doctor", "ahead of that of node");
+
+    cluster.lab_command("heal", &[]).ok();
+    wait_until_ready();
+}
+
+#[test]
+#[ignore = "needs root"]
 fn rebooted_worker_serves_without_a_manager() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.create_web("web", &format!("{ON_WORKER} --publish 8080:80"));

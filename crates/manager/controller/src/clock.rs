@@ -8,9 +8,10 @@
 //! - Code that deletes old data uses [`Clock::retention_time`].
 //! - Code that waits for a lease counts from the start of a [`SteadyPeriod`] at the earliest.
 //! - Code that waits for a timeout counts from [`Clock::start_of_wait`].
-//! - Code that replaces a certificate adds [`Clock::lag`] to the lifetime of the new one.
+//! - Code that issues a certificate dates it by [`Clock::issue_time`].
 //! - Code that has derived other timers from the clock restarts after [`Clock::wait_for_step`].
 
+mod issue_time;
 mod step_filter;
 mod wait_starts;
 
@@ -22,6 +23,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use swarm_api::time::UnixTime;
 
+pub use self::issue_time::IssueTime;
 use self::step_filter::StepFilter;
 pub use self::step_filter::{CHECKPOINT_INTERVAL, Checkpoint, Step};
 use self::wait_starts::WaitStarts;

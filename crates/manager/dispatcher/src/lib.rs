@@ -403,6 +403,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             skew_ms: request.sent_at.map(|sent_at| skew_ms(sent_at.into(), now)),
             disk: request.disk,
         };
+        *session.skew_ms.lock() = heartbeat.skew_ms;
 
         match register::record_heartbeat(&self.shared, &session, &heartbeat).await {
             // The heartbeat is still valid; the node resends its description later.

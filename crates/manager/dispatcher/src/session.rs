@@ -47,6 +47,9 @@ pub(super) struct Session {
     recovered_at: Mutex<Instant>,
     /// The latest problems of the node, with the time of their receipt.
     pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
+    /// How far the node's clock was ahead at its last heartbeat, in milliseconds. Unlike the stored
+    /// value, it never refers to the clock of a previous leader.
+    pub(crate) skew_ms: Mutex<Option<i64>>,
     /// The value of `Pending::singleton_changes` when the lease requirement was last computed, and
     /// whether a lease was needed.
     lease_cache: Mutex<Option<(u64, bool)>>,
@@ -294,6 +297,7 @@ impl Sessions {
             deadline: Mutex::new(Instant::now() + grace),
             recovered_at: Mutex::new(Instant::now()),
             problems: Mutex::default(),
+            skew_ms: Mutex::default(),
             lease_cache: Mutex::default(),
             last_write: Mutex::default(),
             wake_limiter: Mutex::default(),

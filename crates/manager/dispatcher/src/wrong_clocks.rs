@@ -1,13 +1,47 @@
-//! Reports the nodes whose clocks are so wrong that certificates fail. `doctor` cannot connect to
+//! Finds the nodes whose clocks are so wrong that certificates fail. `doctor` cannot connect to
 //! such a node to compare the clocks, but its session may be older than the error.
 
 use std::time::Duration;
 
+use swarm_api::id::IdBuf;
 use swarm_api::{Node, duration};
 use swarm_ca::MAX_SKEW;
 use swarm_problem::node::CLOCK_SKEW;
 use swarm_problem::{Object, Report};
 use swarm_raft_store::View;
+
+use crate::Dispatcher;
+
+impl Dispatcher {
+    /// Returns the managers that should lead instead of this one, because a majority of `voters`
+    /// shares their time and contradicts this clock. Empty if there is no such majority.
+    pub fn voters_with_better_clock(&self, voters: &[IdBuf<Node>]) -> Vec<IdBuf<Node>> {
+        let mut skews = Vec::new();
+        for id in voters {
+            let session = self.shared.sessions.get(id);
+            skews.push(session.and_then(|session| *session.skew_ms.lock()));
+        }
+
+        let mut better = Vec::new();
+        for (id, skew) in voters.iter().zip(&skews) {
+            if skew.is_some_and(|skew| outvotes_leader(skew, &skews)) {
+                better.push(id.clone());
+            }
+        }
+        better
+    }
+}
+
+/// Returns whether a majority of all `voters` is far from the leader's clock and close to that of
+/// the `candidate`. Any two majorities overlap, so the candidate cannot be outvoted in turn.
+fn outvotes_leader(candidate: i64, voters: &[Option<i64>]) -> bool {
+    let supporters = voters.iter().flatten().filter(|skew| {
+        let from_leader = Duration::from_millis(skew.unsigned_abs());
+        let from_candidate = Duration::from_millis(skew.abs_diff(candidate));
+        from_leader > MAX_SKEW && from_candidate < MAX_SKEW / 2
+    });
+    supporters.count() > voters.len() / 2
+}
 
 /// Reports the nodes that disagree with the majority, which can include the leader.
 pub(crate) fn report(view: &View, report: &mut Report) {
@@ -58,6 +92,38 @@ mod tests {
         let mut found = Report::default();
         report(&world.store.view(), &mut found);
         found.problems.iter().map(|problem| problem.object_id().to_owned()).collect()
+    }
+
+    #[test]
+    fn only_a_majority_that_agrees_outvotes_the_leader() {
+        for skew in [-58 * WEEK_MS, -10 * WEEK_MS, 10 * WEEK_MS] {
+            let other = Some(skew);
+            assert!(outvotes_leader(skew, &[None, other, Some(skew + 5000)]));
+            assert!(!outvotes_leader(0, &[Some(0), other, other]));
+
+            assert!(!outvotes_leader(skew, &[Some(0), other]), "a tie");
+            assert!(!outvotes_leader(skew, &[None, None, other]), "silent voters count");
+            assert!(!outvotes_leader(skew, &[Some(0), other, Some(2 * skew)]), "all differ");
+        }
+        assert!(!outvotes_leader(0, &[Some(0)]), "a sole manager");
+        assert!(!outvotes_leader(3_600_000, &[Some(0), Some(3_600_000), Some(3_600_000)]));
+    }
+
+    #[test]
+    fn successor_is_never_outvoted() {
+        let successors = |clocks: [i64; 3], leader: i64| {
+            let skews = clocks.map(|clock| Some(clock - leader));
+            clocks.into_iter().filter(move |clock| outvotes_leader(clock - leader, &skews))
+        };
+
+        for second in -60..60 {
+            for third in -60..60 {
+                let clocks = [0, second * 3_600_000, third * 3_600_000];
+                for successor in successors(clocks, 0) {
+                    assert_eq!(successors(clocks, successor).count(), 0, "{clocks:?}");
+                }
+            }
+        }
     }
 
     #[test]

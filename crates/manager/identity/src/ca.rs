@@ -13,7 +13,7 @@ use swarm_access::error::ApiError;
 use swarm_access::object_id;
 use swarm_api::id::{Id, IdBuf};
 use swarm_ca::JoinToken;
-use swarm_controller::clock::Clock;
+use swarm_controller::clock::{Clock, IssueTime};
 use swarm_raft_store::{Store, View};
 use swarm_rpc::audit;
 use swarm_rpc::prelude::*;
@@ -87,6 +87,7 @@ impl NodeCa {
             audit_object.set(format!("node {}", request.hostname));
         }
 
+        let time = self.clock.issue_time();
         let issued = self
             .store
             .transact(self.clock.now(), |tx| {
@@ -100,11 +101,11 @@ impl NodeCa {
 
                 // An earlier attempt has created the node, and its role may have changed since.
                 if view.get::<Node>(&node_id).is_some() {
-                    return issue_for_member(&view, cluster, &node_id, &request.csr_der, now);
+                    return issue_for_member(&view, cluster, &node_id, &request.csr_der, time);
                 }
 
                 let issued =
-                    issue_node_certificate(&view, cluster, &request.csr_der, &node_id, role, now)?;
+                    issue_node_certificate(&view, cluster, &request.csr_der, &node_id, role, time)?;
                 let spec = NodeSpec {
                     annotations: Some(Annotations::default()),
                     desired_role: role.into(),
@@ -170,7 +171,7 @@ impl NodeCa {
     fn renew(&self, node_id: &Id<Node>, csr_der: &[u8]) -> Result<IssuedCertificate, ApiError> {
         let view = self.store.view();
         let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-        issue_for_member(&view, cluster, node_id, csr_der, self.clock.system_time())
+        issue_for_member(&view, cluster, node_id, csr_der, self.clock.issue_time())
     }
 }
 
@@ -183,9 +184,10 @@ fn issue_for_member(
     cluster: &Cluster,
     node_id: &Id<Node>,
     csr_der: &[u8],
-    now: SystemTime,
+    time: IssueTime,
 ) -> Result<IssuedCertificate, ApiError> {
-    issue_node_certificate(view, cluster, csr_der, node_id, find_member(view, node_id)?.role(), now)
+    let role = find_member(view, node_id)?.role();
+    issue_node_certificate(view, cluster, csr_der, node_id, role, time)
 }
 
 /// Signs a node certificate with the cluster's root CA. Fails if the node was removed.
@@ -197,7 +199,7 @@ pub fn sign(
     role: NodeRole,
     now: SystemTime,
 ) -> Result<String, ApiError> {
-    issue_node_certificate(view, cluster, csr_der, node_id, role, now)
+    issue_node_certificate(view, cluster, csr_der, node_id, role, IssueTime::at(now))
         .map(|issued| issued.certificate_pem)
 }
 
@@ -207,13 +209,13 @@ fn issue_node_certificate(
     csr_der: &[u8],
     node_id: &Id<Node>,
     role: NodeRole,
-    now: SystemTime,
+    time: IssueTime,
 ) -> Result<IssuedCertificate, ApiError> {
     if is_removed(view, node_id) {
         return Err(ApiError::NodeRemoved(node_id.into()));
     }
 
-    let certificate_pem = Signer::new(cluster)?.sign(csr_der, node_id, role, now)?;
+    let certificate_pem = Signer::new(cluster)?.sign(csr_der, node_id, role, time)?;
     let root_ca_pem = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
     Ok(IssuedCertificate { role: role.into(), certificate_pem, root_ca_pem })
 }

@@ -372,7 +372,8 @@ impl TermRunner {
             clock.clone(),
             credentials,
         ));
-        controllers.add(LeadershipTransfer(replica.clone()));
+        controllers
+            .add(LeadershipTransfer { replica: replica.clone(), dispatcher: dispatcher.clone() });
 
         controllers.add(RotationReconciler::new(store.clone(), clock.clone()));
         controllers.add(CredentialDates { store: store.clone(), clock: clock.clone() });

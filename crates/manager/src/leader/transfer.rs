@@ -1,22 +1,47 @@
-//! Transfers leadership to a manager with free disk space when the leader's disk is full, so that
-//! the cluster accepts writes again.
+//! Transfers leadership when the leader cannot serve: its disk is full, or its clock is so far from
+//! that of most managers that certificates fail. The successor always has free disk space, so the
+//! two reasons cannot pass the role back and forth.
 
 use std::time::Duration;
 
 use swarm_api::Node;
 use swarm_api::disk_pressure::Level;
-use swarm_api::id::Id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_controller::{Controller, JobError, Jobs, Next};
+use swarm_dispatcher::Dispatcher;
 use swarm_raft_store::{Change, Member, Replica, View};
 
-/// Interval between disk space checks. Writes fail until the next one, and must resume within five
-/// seconds.
+/// Interval between checks. On a full disk, writes fail until the next one, and must resume within
+/// five seconds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between attempts to transfer. Nodes report their disk space at the same interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Checks the disk of the leader.
-pub struct LeadershipTransfer(pub Replica);
+/// Checks the disk and the clock of the leader.
+pub struct LeadershipTransfer {
+    pub replica: Replica,
+    pub dispatcher: Dispatcher,
+}
+
+impl LeadershipTransfer {
+    /// Transfers leadership to one of `candidates` that has free disk space.
+    async fn transfer(&self, candidates: &[IdBuf<Node>], reason: &str) {
+        let view = self.replica.store().view();
+        let transfer = self.replica.transfer_leadership_to(|manager: &Member| {
+            candidates.contains(&manager.node_id) && has_disk_space(&view, &manager.node_id)
+        });
+        match transfer.await {
+            Ok(()) => tracing::warn!(reason, "transferred leadership"),
+            // There may be no other manager, and the reason is already reported as a problem.
+            Err(error) => tracing::debug!(reason, %error, "failed to transfer leadership"),
+        }
+    }
+
+    fn voters(&self) -> Vec<IdBuf<Node>> {
+        let members = self.replica.members().into_iter();
+        members.filter(|state| state.is_voter).map(|state| state.member.node_id).collect()
+    }
+}
 
 impl Controller for LeadershipTransfer {
     type Input = ();
@@ -35,19 +60,20 @@ impl Controller for LeadershipTransfer {
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        let Err(reason) = self.0.check_disk_space() else { return Ok(Next::after(CHECK_INTERVAL)) };
-
-        let view = self.0.store().view();
-        let transfer = self
-            .0
-            .transfer_leadership_to(|manager: &Member| has_disk_space(&view, &manager.node_id));
-        match transfer.await {
-            Ok(()) => {
-                tracing::warn!(%reason, "transferred leadership to a manager with free disk space")
-            }
-            // There may be no other manager, and the full disk is already reported.
-            Err(error) => tracing::debug!(%reason, %error, "failed to transfer leadership"),
+        let voters = self.voters();
+        if let Err(reason) = self.replica.check_disk_space() {
+            self.transfer(&voters, &reason.to_string()).await;
+            return Ok(Next::after(RETRY_INTERVAL));
         }
+
+        // Workers have no say, because they may lie about their time.
+        let candidates = self.dispatcher.voters_with_better_clock(&voters);
+        if candidates.is_empty() {
+            return Ok(Next::after(CHECK_INTERVAL));
+        }
+
+        let reason = "this clock differs from that of most managers by more than a day";
+        self.transfer(&candidates, reason).await;
         Ok(Next::after(RETRY_INTERVAL))
     }
 }

@@ -8,7 +8,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use swarm_ca::{CaError, Credentials, Identity, new_csr, prove_recovery, recovery_channel};
+use swarm_ca::{
+    CaError, Credentials, Identity, MAX_SKEW, new_csr, prove_recovery, recovery_channel,
+};
 use swarm_rpc::node_ca_client::NodeCaClient;
 use swarm_rpc::node_recovery_client::NodeRecoveryClient;
 use swarm_rpc::{
@@ -224,8 +226,9 @@ struct RenewalSchedule(RandomState);
 
 impl RenewalSchedule {
     fn renewal_time(&self, identity: &Identity, now: SystemTime) -> SystemTime {
-        // The certificate was issued while a clock was ahead, and no other node accepts it.
-        if now < identity.not_before {
+        // The certificate dates from a clock that was ahead. Either no other node accepts it, or
+        // its lifetime can include the error.
+        if now < identity.not_before || now + MAX_SKEW < identity.received_at {
             return SystemTime::UNIX_EPOCH;
         }
 
@@ -238,7 +241,16 @@ impl RenewalSchedule {
 /// window.
 fn renewal_time(identity: &Identity, fraction: f64) -> SystemTime {
     let window = RENEWAL_WINDOW_END - RENEWAL_WINDOW_START;
-    identity.renewal_time(RENEWAL_WINDOW_START + window * fraction)
+    let elapsed = RENEWAL_WINDOW_START + window * fraction;
+
+    // After a forward step, such as a long outage, the managers date certificates from the time
+    // before it. If that part of the lifetime counted, each new one could be due at once.
+    if identity.received_at > identity.issued_at() + MAX_SKEW
+        && let Ok(remaining) = identity.not_after.duration_since(identity.received_at)
+    {
+        return identity.received_at + remaining.mul_f64(elapsed);
+    }
+    identity.renewal_time(elapsed)
 }
 
 async fn renew_by_certificate(

@@ -9,6 +9,7 @@ use swarm_api::object::Stored;
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::time::UnixTime;
 use swarm_api::*;
+use swarm_ca::MAX_SKEW;
 use swarm_ca::http::{HttpAuthority, parse_certificate};
 use swarm_ca::registry::{VALIDITY, generate_authority, issue_certificate};
 use swarm_control::context::{ControlContext, stored_cluster};
@@ -167,7 +168,7 @@ impl<'a> Instance<'a> {
         Ok(())
     }
 
-    /// Returns the current server certificate if it has exactly `names`, and is neither premature
+    /// Returns the current server certificate if it has exactly `names`, and is neither misdated
     /// nor due for renewal.
     fn usable_certificate(&self, view: &View, names: &[String]) -> Option<IssuedCertificate> {
         let now = self.context.clock.now();
@@ -177,9 +178,12 @@ impl<'a> Instance<'a> {
         let has_names = hosts::canonical(&certificate.names) == hosts::canonical(names);
         let expires_at = UnixTime::from(certificate.not_after.as_ref()?);
 
-        // One that is not valid yet was issued while the clock was ahead, unless it was reset.
-        let is_premature = certificate.valid_from() > now && !self.cluster.was_created_after(now);
-        (has_names && !is_premature && expires_at > now + RENEW_BEFORE).then_some(certificate)
+        // One that is not valid yet, or lives longer than some clients allow, was issued while the
+        // clock was ahead, unless it was reset.
+        let latest_expiry = now + self.context.clock.lag() + VALIDITY + MAX_SKEW;
+        let is_from_future = certificate.valid_from() > now || expires_at > latest_expiry;
+        let is_misdated = is_from_future && !self.cluster.was_created_after(now);
+        (has_names && !is_misdated && expires_at > now + RENEW_BEFORE).then_some(certificate)
     }
 
     /// Issues a server certificate and stores it in a new secret. The first call creates the CA.
@@ -200,8 +204,9 @@ impl<'a> Instance<'a> {
             certificate_pem: self.state.ca_certificate_pem.clone(),
             key_pem: self.state.ca_key_pem.clone().into(),
         };
-        let issued = issue_certificate(&authority, names, now, self.context.clock.lag())
-            .map_err(internal)?;
+        let time = self.context.clock.issue_time();
+        let issued =
+            issue_certificate(&authority, names, time.start, time.extension).map_err(internal)?;
 
         let content = format!("{}{}", issued.chain_pem, issued.key_pem);
         self.replace_file(tx, files::CERTIFICATE, content)?;

@@ -163,6 +163,29 @@ async fn renews_certificate_before_expiry() {
 }
 
 #[tokio::test]
+async fn certificate_from_a_clock_that_is_ahead_is_valid_at_both_times() {
+    let mut context = test_context().await;
+    create(&context, &[]).await.unwrap();
+
+    let now = context.clock.now();
+    let time = std::sync::Arc::new(parking_lot::Mutex::new(now));
+    let source = time.clone();
+    context.clock = Clock::with_steps(move || (*source.lock()).into());
+
+    *time.lock() = now + DAY * 900;
+    reconcile(&context).await;
+    let extended = served(&context);
+    assert!(extended.valid_from() < now && extended.expires_at() > now + DAY * 900);
+
+    reconcile(&context).await;
+    assert_eq!(served(&context).serial, extended.serial, "it is not due again");
+
+    *time.lock() = now;
+    reconcile(&context).await;
+    assert!(served(&context).expires_at() < now + DAY * 731, "the corrected clock replaces it");
+}
+
+#[tokio::test]
 async fn restores_service_and_secrets_with_changes_of_admin() {
     let context = test_context().await;
     let id = create(&context, &[]).await.unwrap();

@@ -286,6 +286,30 @@ async fn stuck_agent_does_not_block_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_heartbeats_of_voters_outvote_the_clock_of_the_leader() {
+    let world = World::new(&["m1", "m2", "m3", "w1", "w2"]);
+    let leader = start_dispatcher(&world.store);
+    let voters = ["m1", "m2", "m3"].map(|id| world.get_node(id).id);
+    let voters = voters.map(swarm_api::id::IdBuf::new);
+    let time = leader.dispatcher.shared.clock.now() - Duration::from_secs(70 * 24 * 3600);
+
+    let mut streams = Vec::new();
+    for id in ["w1", "w2", "m2", "m3"] {
+        assert!(leader.dispatcher.voters_with_better_clock(&voters).is_empty(), "before {id}");
+
+        let request = request_from(id, SessionRequest::default());
+        let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
+        let session_id = messages.next().await.unwrap().unwrap().session_id;
+        streams.push(messages);
+
+        let sent_at = Some(time.into());
+        let request = HeartbeatRequest { session_id, sent_at, ..HeartbeatRequest::default() };
+        leader.dispatcher.heartbeat(request_from(id, request)).await.unwrap();
+    }
+    assert_eq!(leader.dispatcher.voters_with_better_clock(&voters), &voters[1..]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn heartbeats_write_only_changed_certificates_and_skew() {
     let world = World::new(&["a"]);
     let leader = start_dispatcher(&world.store);

@@ -35,9 +35,9 @@ pub fn issue(
         request.names.into_iter().filter(|name| is_name_allowed(view, node, remote_ip, name));
     let names: Vec<String> = allowed.take(MAX_NAMES).collect();
 
-    let now = clock.system_time();
-    let signer = Signer::new(cluster)?.with_clock_lag(clock.lag());
-    let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), now)?;
+    let time = clock.issue_time();
+    let signer = Signer::new(cluster)?;
+    let certificate_pem = signer.sign_for_api(&request.csr_der, node_id, names.clone(), time)?;
     Ok(IssueApiCertificateResponse { certificate_pem, names })
 }
 

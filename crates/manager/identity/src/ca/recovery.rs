@@ -61,10 +61,10 @@ impl NodeCa {
             return Err(self.record_failure(now, ApiError::Denied(message)));
         }
 
-        // If this clock is the wrong one, the new certificate must still work after its correction.
-        let signer = Signer::new(cluster)?.with_clock_lag(self.clock.lag());
+        let signer = Signer::new(cluster)?;
         let role = find_member(&view, Id::new(&node_id))?.role();
-        let certificate_pem = signer.sign(&request.csr_der, &node_id, role, now)?;
+        let certificate_pem =
+            signer.sign(&request.csr_der, &node_id, role, self.clock.issue_time())?;
 
         tracing::info!(node = node_id, "replaced an expired certificate");
         Ok(IssuedCertificate {

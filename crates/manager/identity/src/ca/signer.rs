@@ -7,6 +7,7 @@ use swarm_access::error::ApiError;
 use swarm_api::time::to_std_or;
 use swarm_api::{ClientRole, Cluster, NodeRole, RootCa};
 use swarm_ca::Root;
+use swarm_controller::clock::IssueTime;
 
 use super::DEFAULT_CERT_VALIDITY;
 
@@ -34,24 +35,18 @@ impl<'a> Signer<'a> {
         Ok(Self { cluster, root, cross_signed_pem, validity: cert_validity(cluster) })
     }
 
-    /// Adds the `lag` of a clock that has stepped back to the lifetime of node and API port
-    /// certificates, which are then also valid at the former time.
-    #[must_use]
-    pub fn with_clock_lag(self, lag: Duration) -> Self {
-        Self { validity: self.validity + lag, ..self }
-    }
-
     /// Signs a node certificate for the CSR. Returns the PEM chain, leaf first.
     pub fn sign(
         &self,
         csr_der: &[u8],
         node_id: &str,
         role: NodeRole,
-        now: SystemTime,
+        time: IssueTime,
     ) -> Result<String, ApiError> {
+        let validity = self.validity + time.extension;
         let leaf = self
             .root
-            .issue_node_cert(csr_der, node_id, role, &self.cluster.id, self.validity, now)
+            .issue_node_cert(csr_der, node_id, role, &self.cluster.id, validity, time.start)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
         Ok(leaf + self.cross_signed_pem)
     }
@@ -63,11 +58,12 @@ impl<'a> Signer<'a> {
         csr_der: &[u8],
         node_id: &str,
         names: Vec<String>,
-        now: SystemTime,
+        time: IssueTime,
     ) -> Result<String, ApiError> {
+        let validity = self.validity + time.extension;
         let mut chain = self
             .root
-            .issue_api_server_cert(csr_der, node_id, names, &self.cluster.id, self.validity, now)
+            .issue_api_server_cert(csr_der, node_id, names, &self.cluster.id, validity, time.start)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
 
         chain.push_str(self.cross_signed_pem);

@@ -254,6 +254,39 @@ async fn certificate_from_a_clock_that_is_behind_outlasts_its_correction() {
 }
 
 #[tokio::test]
+async fn node_certificates_are_valid_before_and_after_a_step() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+
+    let now = SystemTime::now();
+    for stepped in [now + DAY * 70, now + DAY * 400, now - DAY * 70, now - DAY * 400] {
+        let mut swarm = swarm().await;
+        let time = std::sync::Arc::new(Mutex::new(now));
+        let source = time.clone();
+        swarm.ca = NodeCa::new(swarm.store.clone(), Clock::with_steps(move || *source.lock()));
+        *time.lock() = stepped;
+
+        let (key, csr_der) = new_csr().unwrap();
+        let joined = swarm.join(&csr_der, &swarm.worker_token).await.unwrap();
+        let parse = |pem: &str| {
+            Identity::new(pem.to_owned(), key.clone(), joined.root_ca_pem.clone()).unwrap()
+        };
+        let renewed = swarm.ca.renew(Id::new(&joined.node_id), &csr_der).unwrap();
+        let request = RecoverCertificateRequest {
+            certificate_pem: joined.certificate_pem.clone(),
+            signature: swarm_ca::prove_recovery(&parse(&joined.certificate_pem), &csr_der).unwrap(),
+            csr_der,
+        };
+        let recovered = swarm.ca.recover(&request).unwrap();
+
+        for pem in [&joined.certificate_pem, &renewed.certificate_pem, &recovered.certificate_pem] {
+            let identity = parse(pem);
+            assert!(identity.not_before < now.min(stepped), "{stepped:?}");
+            assert!(identity.not_after > now.max(stepped) + DAY * 89, "{stepped:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn rate_limits_new_nodes() {
     let swarm = swarm().await;
     let existing_csr = csr();

@@ -210,3 +210,22 @@ fn certificate_from_the_future_is_due_at_once() {
     let corrected = SystemTime::now() - 365 * DAY;
     assert!(RenewalSchedule::default().renewal_time(&identity, corrected) <= corrected);
 }
+
+#[test]
+fn certificate_that_spans_a_step_is_due_before_expiry_or_when_the_step_is_undone() {
+    let before = SystemTime::now();
+    let root = Root::generate("c1", before).unwrap();
+    let schedule = RenewalSchedule::default();
+
+    for (step, validity) in [(DAY * 400, DAY * 90), (DAY * 3 / 2, DAY / 24)] {
+        let (key, csr) = new_csr().unwrap();
+        let pem = root.issue_node_cert(&csr, "w1", NodeRole::Worker, "c1", step + validity, before);
+        let identity = Identity::new(pem.unwrap(), key, root.certificate_pem().into()).unwrap();
+        let after = before + step;
+        let identity = identity.with_received_at(after);
+
+        let renew_at = schedule.renewal_time(&identity, after);
+        assert!((after + validity / 3..identity.not_after).contains(&renew_at), "{step:?}");
+        assert!(schedule.renewal_time(&identity, before) <= before, "{step:?}");
+    }
+}
