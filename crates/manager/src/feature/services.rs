@@ -5,6 +5,7 @@ use std::convert::Infallible;
 
 use http::{Request, Response};
 use swarm_access::authorize::{AuthService, Authorizer};
+use swarm_access::managers::Managers;
 use swarm_access::managers::peers::PeerChannels;
 use swarm_access::managers::replica_read::ReplicaReadGate;
 use tonic::Status;
@@ -41,6 +42,7 @@ where
 pub(crate) struct Middleware {
     pub leader_state: LeaderWatch,
     pub authorizer: Authorizer,
+    pub managers: Managers,
     pub peers: PeerChannels,
     pub replica_reads: ReplicaReadGate,
     pub not_ready: NotReadyReason,
@@ -65,9 +67,17 @@ impl Services {
             return;
         };
 
-        let Middleware { leader_state, authorizer, peers, replica_reads, not_ready } = middleware;
-        let proxy =
-            LeaderProxy::new(service, leader_state, authorizer, peers, replica_reads, not_ready);
+        let Middleware { leader_state, authorizer, managers, peers, replica_reads, not_ready } =
+            middleware;
+        let proxy = LeaderProxy::new(
+            service,
+            leader_state,
+            authorizer,
+            managers,
+            peers,
+            replica_reads,
+            not_ready,
+        );
         self.routes.add_service(proxy);
     }
 

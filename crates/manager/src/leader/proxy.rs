@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
 use swarm_access::audit::ForwardedBy;
-use swarm_access::authorize::{Authorizer, RequiredRole};
+use swarm_access::authorize::{Authorizer, Effect, RequiredRole};
 use swarm_access::error::ApiError;
 use swarm_access::error::root_cause;
+use swarm_access::managers::Managers;
 use swarm_access::managers::peers::{ChannelClass, PeerChannels};
 use swarm_access::managers::replica_read::{ReplicaReadGate, read_kind};
 use swarm_api::id::Id;
@@ -50,6 +51,7 @@ pub struct LeaderProxy<S> {
     inner: S,
     leader_state: LeaderWatch,
     authorizer: Authorizer,
+    managers: Managers,
     peers: PeerChannels,
     replica_reads: ReplicaReadGate,
     not_ready: NotReadyReason,
@@ -63,11 +65,12 @@ impl<S> LeaderProxy<S> {
         inner: S,
         leader_state: LeaderWatch,
         authorizer: Authorizer,
+        managers: Managers,
         peers: PeerChannels,
         replica_reads: ReplicaReadGate,
         not_ready: NotReadyReason,
     ) -> Self {
-        Self { inner, leader_state, authorizer, peers, replica_reads, not_ready }
+        Self { inner, leader_state, authorizer, managers, peers, replica_reads, not_ready }
     }
 }
 
@@ -139,6 +142,13 @@ where
         term_ended: CancellationToken,
     ) -> Result<Response<Body>, Status> {
         let audit_event = self.authorizer.authorize_request(&mut request)?;
+        if is_leader_only_read(request.uri().path()) {
+            // A leader whose machine was suspended still believes that it leads. Handlers that
+            // respond from its memory or its history would not notice.
+            let barrier = self.managers.read_barrier();
+            run_in_term(&term_ended, barrier).await?.map_err(ApiError::Store)?;
+        }
+
         let Ok(response) = run_in_term(&term_ended, self.inner.call(request)).await?;
 
         if let Some(event) = audit_event {
@@ -146,6 +156,15 @@ where
         }
         Ok(bind_to_term(term_ended, response))
     }
+}
+
+/// Returns whether the RPC at `path` is an authenticated read that no follower serves. The handlers
+/// of replica reads wait for the read index themselves.
+fn is_leader_only_read(path: &str) -> bool {
+    let Some(method) = swarm_rpc::schema::method(path) else { return false };
+    method.effect == Effect::ReadOnly
+        && method.replica_read.is_none()
+        && method.role != RequiredRole::Anyone
 }
 
 fn no_leader(not_ready: &NotReadyReason) -> Status {

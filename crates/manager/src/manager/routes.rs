@@ -105,7 +105,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let problems = ProblemService { list: inner.problems.clone(), managers: managers.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
-    let logs = LogsService::new(leader_state.clone(), managers);
+    let logs = LogsService::new(leader_state.clone(), managers.clone());
     let broker = LogBrokerService::new(leader_state.clone());
     let usage = UsageService { leader_state: leader_state.clone() };
     let replica_reads = ReplicaReadGate::new(inner.replica.clone(), inner.peers.clone());
@@ -113,6 +113,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let mut services = Services::new(Some(Middleware {
         leader_state: leader_state.clone(),
         authorizer,
+        managers,
         peers: inner.peers.clone(),
         replica_reads,
         not_ready: inner.not_ready.clone(),

@@ -256,6 +256,21 @@ async fn follower_forwards_requests_and_takes_over_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_without_a_quorum_serves_no_reads_from_memory() {
+    let leader = bootstrap().await;
+    let follower = join(&leader, &leader.manager_token().await).await;
+    let channel = leader.credentials.manager_channel(&leader.addr.to_string()).unwrap();
+    let client = usage_client::UsageClient::new(channel);
+    let get_usage = async || client.clone().get_usage(GetUsageRequest::default()).await;
+    retry(get_usage).await;
+
+    // The leader's lease outlasts the follower.
+    follower.stop().await;
+    assert_eq!(get_usage().await.unwrap_err().code(), tonic::Code::Unavailable);
+    leader.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_manager_restores_cluster_state() {
     let mut host = bootstrap().await;
     host.add_secret("one").await.unwrap();
