@@ -14,6 +14,20 @@ use tonic::{Request, Status};
 /// Time without a session after which a node rejects all API clients, because any of them may have
 /// been revoked. Long enough for an election or the restart of a sole manager.
 const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(300);
+/// Further time for which these clients can read the metrics, which matter most during an outage.
+const METRICS_GRACE_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How far a node trusts its list of API clients, given the time that it has had no session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientListAge {
+    /// Valid for all APIs.
+    #[default]
+    Recent,
+    /// Valid only for the metrics.
+    Outdated,
+    /// Not valid for any API.
+    Expired,
+}
 
 /// State published by the session for components that depend on the managers.
 #[derive(Debug, Clone, Default)]
@@ -22,8 +36,8 @@ pub struct SessionState {
     pub connection: Option<Connection>,
     /// Latest message from the managers about this node and the cluster.
     pub message: Option<SessionMessage>,
-    /// Whether the message's list of API clients is too old to be trusted.
-    pub are_clients_outdated: bool,
+    /// Age of the message's list of API clients.
+    pub client_list: ClientListAge,
     /// Reason given by the managers if this node was permanently removed from the cluster.
     pub removal_reason: Option<String>,
     /// Whether that reason is that another machine is this node.
@@ -44,14 +58,17 @@ impl SessionState {
     /// Returns the first API client in the latest session message that matches the predicate,
     /// unless the node has had no session for five minutes.
     pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
-        self.find_last_known_client(predicate).filter(|_| !self.are_clients_outdated)
+        self.find_metrics_client(predicate).filter(|_| self.client_list == ClientListAge::Recent)
     }
 
-    /// Like [`Self::find_api_client`], but regardless of the age of the message.
-    pub fn find_last_known_client(
+    /// Like [`Self::find_api_client`], but accepts the list for another day.
+    pub fn find_metrics_client(
         &self,
         predicate: impl Fn(&ApiClient) -> bool,
     ) -> Option<&ApiClient> {
+        if self.client_list == ClientListAge::Expired {
+            return None;
+        }
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
@@ -78,21 +95,34 @@ impl SessionState {
     }
 }
 
-/// Marks the list of API clients as outdated whenever the node has had no session for too long. The
-/// next session replaces the whole state. Runs until dropped.
+/// Ages the list of API clients while the node has no session. The next session replaces the whole
+/// state. Runs until dropped.
 pub(crate) async fn expire_clients(state: watch::Sender<SessionState>) {
     let mut changes = state.subscribe();
     // `state` keeps the channel open, so the waits cannot fail.
     loop {
-        let _ = changes
-            .wait_for(|s| s.connection.is_none() && s.message.is_some() && !s.are_clients_outdated)
-            .await;
+        let _ = changes.wait_for(|s| s.connection.is_none() && s.message.is_some()).await;
 
-        let reconnected = changes.wait_for(|state| state.connection.is_some());
-        let has_expired = tokio::time::timeout(CLIENT_LIST_LIFETIME, reconnected).await.is_err();
+        let age = changes.borrow().client_list;
+        let (lifetime, next_age, rejected) = match age {
+            ClientListAge::Recent => {
+                (CLIENT_LIST_LIFETIME, ClientListAge::Outdated, "remote clients")
+            }
+            ClientListAge::Outdated | ClientListAge::Expired => {
+                (METRICS_GRACE_PERIOD, ClientListAge::Expired, "metrics clients")
+            }
+        };
+
+        // A short session may be noticed only by the age that it has reset.
+        let reconnected = changes.wait_for(|s| s.connection.is_some() || s.client_list != age);
+        let has_expired = tokio::time::timeout(lifetime, reconnected).await.is_err();
         if has_expired {
-            tracing::warn!("no manager is reachable; rejecting remote clients until one is");
-            state.send_modify(|state| state.are_clients_outdated = state.connection.is_none());
+            tracing::warn!("no manager is reachable; rejecting {rejected} until one is");
+            state.send_modify(|state| {
+                if state.connection.is_none() {
+                    state.client_list = next_age;
+                }
+            });
         }
     }
 }
@@ -150,6 +180,9 @@ mod tests {
 
         sleep(CLIENT_LIST_LIFETIME).await;
         assert!(state.borrow().find_api_client(|_| true).is_none());
-        assert!(state.borrow().find_last_known_client(|_| true).is_some());
+        assert!(state.borrow().find_metrics_client(|_| true).is_some());
+
+        sleep(METRICS_GRACE_PERIOD).await;
+        assert!(state.borrow().find_metrics_client(|_| true).is_none());
     }
 }

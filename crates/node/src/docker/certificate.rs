@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_agent::session_state::SessionState;
+use swarm_api::ApiClient;
 use swarm_ca::{ApiTls, CaError, new_csr};
 use swarm_rpc::node_ca_client::NodeCaClient;
 use swarm_rpc::{IssueApiCertificateRequest, SessionMessage};
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::port::find_client;
 use crate::address::interface_addrs;
 
 /// Interval between checks of the host's names and the renewal time. Polling is needed because
@@ -132,7 +132,7 @@ impl CertificateRenewer {
         let tls = ApiTls::new(
             &response.certificate_pem,
             &key,
-            Arc::new(move |digest: &str| find_client(&latest_session.borrow(), digest)),
+            Arc::new(move |digest: &str| find_tls_client(&latest_session.borrow(), digest)),
         )?;
         self.tls.send_replace(Some(tls));
 
@@ -168,5 +168,32 @@ impl CertificateRenewer {
             }
         }
         names
+    }
+}
+
+/// Returns the client that may complete a handshake with this certificate digest. The ports share
+/// the verifier, so it applies the most lenient rule, and each port checks the client again.
+fn find_tls_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
+    session.find_metrics_client(|client| client.digest == digest).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_agent::session_state::ClientListAge;
+
+    use super::*;
+    use crate::docker::port::find_client;
+
+    #[test]
+    fn outdated_client_passes_the_handshake_but_not_the_api_port() {
+        let api_clients = vec![ApiClient { digest: "d".into(), ..ApiClient::default() }];
+        let message = Some(SessionMessage { api_clients, ..SessionMessage::default() });
+        let client_list = ClientListAge::Outdated;
+        let mut session = SessionState { message, client_list, ..SessionState::default() };
+        assert!(find_tls_client(&session, "d").is_some());
+        assert!(find_client(&session, "d").is_none());
+
+        session.client_list = ClientListAge::Expired;
+        assert!(find_tls_client(&session, "d").is_none());
     }
 }

@@ -247,14 +247,10 @@ impl Authenticator {
     }
 
     /// Returns whether the certificate is on the last known client allow list. Monitoring must
-    /// keep working while no manager is reachable.
+    /// keep working for a day while no manager is reachable.
     fn is_allowed_client(&self, digest: &str) -> bool {
         !digest.is_empty()
-            && self
-                .session
-                .borrow()
-                .find_last_known_client(|client| client.digest == digest)
-                .is_some()
+            && self.session.borrow().find_metrics_client(|client| client.digest == digest).is_some()
     }
 
     /// Validates the bearer token. The token file is read on each request to support rotation.
