@@ -83,34 +83,14 @@ impl Endpoints {
         urls.join(" or ")
     }
 
-    /// Tries the endpoints in order from index `first`, starting the next attempt after
-    /// `ATTEMPT_DELAY` or a failure, and returns the first established connection.
+    /// Tries the endpoints in order from index `first`.
     async fn connect(&self, first: usize) -> io::Result<Box<dyn Transport>> {
         let (skipped, preferred) = self.endpoints.split_at(first % self.endpoints.len().max(1));
-        let mut remaining = preferred.iter().chain(skipped);
-        let mut attempts = FuturesUnordered::new();
-        let mut errors = Vec::new();
-
-        loop {
-            let next = remaining.next();
-            if let Some(endpoint) = next {
-                attempts.push(self.connect_to(endpoint));
-            }
-            if attempts.is_empty() {
-                return Err(io::Error::other(errors.join("; ")));
-            }
-
-            let delay = if next.is_some() { ATTEMPT_DELAY } else { Duration::MAX };
-            match timeout(delay, attempts.next()).await {
-                Ok(Some(Ok(stream))) => return Ok(stream),
-                // Every daemon in the cluster would deny access too.
-                Ok(Some(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    return Err(error);
-                }
-                Ok(Some(Err(error))) => errors.push(error.to_string()),
-                Ok(None) | Err(_) => {}
-            }
+        let mut attempts = Vec::new();
+        for endpoint in preferred.iter().chain(skipped) {
+            attempts.push(self.connect_to(endpoint));
         }
+        first_success(attempts).await
     }
 
     async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
@@ -137,6 +117,39 @@ impl Endpoints {
                     .await
                     .map_err(|_| timed_out(endpoint))?
             }
+        }
+    }
+}
+
+/// Starts each attempt after `ATTEMPT_DELAY` or a failure, and returns the first success. If all
+/// fail, a denial takes precedence over other errors.
+async fn first_success<T, F>(attempts: Vec<F>) -> io::Result<T>
+where
+    F: Future<Output = io::Result<T>>,
+{
+    let mut remaining = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut errors: Vec<String> = Vec::new();
+    let mut denial = None;
+
+    loop {
+        let mut delay = Duration::MAX;
+        if let Some(attempt) = remaining.next() {
+            running.push(attempt);
+            delay = ATTEMPT_DELAY;
+        }
+        if running.is_empty() {
+            return Err(denial.unwrap_or_else(|| io::Error::other(errors.join("; "))));
+        }
+
+        match timeout(delay, running.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            // An isolated manager denies clients that the others accept.
+            Ok(Some(Err(error))) if error.kind() == io::ErrorKind::PermissionDenied => {
+                denial = Some(error);
+            }
+            Ok(Some(Err(error))) => errors.push(error.to_string()),
+            Ok(None) | Err(_) => {}
         }
     }
 }
@@ -187,4 +200,24 @@ async fn connect_ssh(
     // ssh exits when its stdin is closed.
     tokio::spawn(async move { ssh.wait().await });
     Ok(Box::new(join(output, input)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{Ready, ready};
+    use std::io::ErrorKind::{PermissionDenied, TimedOut};
+
+    use super::*;
+
+    fn failure(kind: io::ErrorKind) -> Ready<io::Result<()>> {
+        ready(Err(kind.into()))
+    }
+
+    #[tokio::test]
+    async fn denial_is_final_only_if_no_manager_accepts() {
+        first_success(vec![failure(PermissionDenied), ready(Ok(()))]).await.unwrap();
+
+        let result = first_success(vec![failure(PermissionDenied), failure(TimedOut)]).await;
+        assert_eq!(result.unwrap_err().kind(), PermissionDenied);
+    }
 }
