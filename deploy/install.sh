@@ -49,8 +49,10 @@ missing_directories() {
 
 # Installs the file $2 at the path $3 with the mode $1.
 install_file() {
-    missing_directories "$(dirname "$3")" >>"$manifest"
-    mkdir -p "$root$(dirname "$3")"
+    if [ ! -d "$root${3%/*}" ]; then
+        missing_directories "${3%/*}" >>"$manifest"
+        mkdir -p "$root${3%/*}"
+    fi
     record "$3"
     # Replace the file atomically, to avoid exposing a partial binary or overwriting a running executable.
     install -m "$1" "$2" "$root$3.new"
@@ -78,11 +80,12 @@ install_all() {
     mkdir -p "$root$prefix/share/swarm"
     echo "$created" >>"$manifest"
     install_file 0755 install.sh "$prefix/share/swarm/install.sh"
-    find bin share -type f | while read -r file; do
-        mode=0644
-        # `test -x` is always false on a noexec mount, such as /tmp on a hardened host.
-        [ -z "$(find "$file" -perm -100)" ] || mode=0755
-        install_file "$mode" "$file" "$prefix/$file"
+    # `test -x` is always false on a noexec mount, such as /tmp on a hardened host.
+    find bin share -type f -perm -100 | while read -r file; do
+        install_file 0755 "$file" "$prefix/$file"
+    done
+    find bin share -type f ! -perm -100 | while read -r file; do
+        install_file 0644 "$file" "$prefix/$file"
     done
     install_firewall_file ufw-profile /etc/ufw/applications.d/swarmd
     install_firewall_file firewalld-service.xml /etc/firewalld/services/swarmd.xml
