@@ -259,9 +259,9 @@ impl Agent {
         if let Some(reason) = session_config.machine.stored_rejection() {
             session_config.publish_rejection(reason);
         }
-        let client_expiry = crate::session_state::expire_clients(session_config.state.clone());
-        let client_expiry = cancel.child_token().run_until_cancelled_owned(client_expiry);
-        actors.spawn("client expiry", async { client_expiry.await.unwrap_or_default() });
+        let access_expiry = crate::session_state::expire_access_lists(session_config.state.clone());
+        let access_expiry = cancel.child_token().run_until_cancelled_owned(access_expiry);
+        actors.spawn("client expiry", async { access_expiry.await.unwrap_or_default() });
         actors.spawn("session", session::run(session_config, cancel.child_token()));
         tracker.close();
 

@@ -37,7 +37,7 @@ use crate::http_proxy::HttpProxy;
 use crate::machine::LocalMachine;
 use crate::networks::Networks;
 use crate::networks::drain::report_applied_version;
-use crate::session_state::{ClientListAge, Connection, SessionState};
+use crate::session_state::{AccessListAge, Connection, SessionState};
 use crate::tasks::controller::Executor;
 use crate::tasks::status_queue::StatusQueue;
 use crate::usage::{self, UsageFeed};
@@ -217,7 +217,7 @@ async fn run_session(
     let connection =
         Connection { channel, manager_addr: addr.to_owned(), session_id: session_id.clone() };
     config.state.send_replace(SessionState {
-        client_list: ClientListAge::Recent,
+        access_lists: AccessListAge::Recent,
         connection: Some(connection.clone()),
         message: Some(first),
         removal_reason: None,

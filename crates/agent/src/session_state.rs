@@ -14,16 +14,18 @@ use tonic::{Request, Status};
 /// Time without a session after which a node rejects all API clients, because any of them may have
 /// been revoked. Long enough for an election or the restart of a sole manager.
 const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(300);
-/// Further time for which these clients can read the metrics, which matter most during an outage.
-const METRICS_GRACE_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
+/// Further time for which these clients can read the metrics, and the last known managers can reach
+/// the containers. Both matter most during an outage.
+const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How far a node trusts its list of API clients, given the time that it has had no session.
+/// How far a node trusts its lists of API clients and managers, given the time that it has had no
+/// session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ClientListAge {
+pub enum AccessListAge {
     /// Valid for all APIs.
     #[default]
     Recent,
-    /// Valid only for the metrics.
+    /// Valid for managers, but for clients only to read the metrics.
     Outdated,
     /// Not valid for any API.
     Expired,
@@ -36,8 +38,8 @@ pub struct SessionState {
     pub connection: Option<Connection>,
     /// Latest message from the managers about this node and the cluster.
     pub message: Option<SessionMessage>,
-    /// Age of the message's list of API clients.
-    pub client_list: ClientListAge,
+    /// Age of the message's lists of API clients and managers.
+    pub access_lists: AccessListAge,
     /// Reason given by the managers if this node was permanently removed from the cluster.
     pub removal_reason: Option<String>,
     /// Whether that reason is that another machine is this node.
@@ -58,7 +60,7 @@ impl SessionState {
     /// Returns the first API client in the latest session message that matches the predicate,
     /// unless the node has had no session for five minutes.
     pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
-        self.find_metrics_client(predicate).filter(|_| self.client_list == ClientListAge::Recent)
+        self.find_metrics_client(predicate).filter(|_| self.access_lists == AccessListAge::Recent)
     }
 
     /// Like [`Self::find_api_client`], but accepts the list for another day.
@@ -66,15 +68,20 @@ impl SessionState {
         &self,
         predicate: impl Fn(&ApiClient) -> bool,
     ) -> Option<&ApiClient> {
-        if self.client_list == ClientListAge::Expired {
+        if self.access_lists == AccessListAge::Expired {
             return None;
         }
         self.message.as_ref()?.api_clients.iter().find(|client| predicate(client))
     }
 
     /// Returns whether the node is a manager according to the latest session message. The node's
-    /// certificate cannot be used for this, because it may predate a demotion.
+    /// certificate cannot be used for this, because it may predate a demotion. So may an expired
+    /// message, by which no node is a manager.
     pub fn is_manager(&self, node_id: &Id<Node>) -> bool {
+        if self.access_lists == AccessListAge::Expired {
+            return false;
+        }
+
         let mut managers = self.message.iter().flat_map(|message| &message.managers);
         managers.any(|manager| manager.node_id == node_id.as_str())
     }
@@ -95,32 +102,32 @@ impl SessionState {
     }
 }
 
-/// Ages the list of API clients while the node has no session. The next session replaces the whole
+/// Ages the access lists while the node has no session. The next session replaces the whole
 /// state. Runs until dropped.
-pub(crate) async fn expire_clients(state: watch::Sender<SessionState>) {
+pub(crate) async fn expire_access_lists(state: watch::Sender<SessionState>) {
     let mut changes = state.subscribe();
     // `state` keeps the channel open, so the waits cannot fail.
     loop {
         let _ = changes.wait_for(|s| s.connection.is_none() && s.message.is_some()).await;
 
-        let age = changes.borrow().client_list;
+        let age = changes.borrow().access_lists;
         let (lifetime, next_age, rejected) = match age {
-            ClientListAge::Recent => {
-                (CLIENT_LIST_LIFETIME, ClientListAge::Outdated, "remote clients")
+            AccessListAge::Recent => {
+                (CLIENT_LIST_LIFETIME, AccessListAge::Outdated, "remote clients")
             }
-            ClientListAge::Outdated | ClientListAge::Expired => {
-                (METRICS_GRACE_PERIOD, ClientListAge::Expired, "metrics clients")
+            AccessListAge::Outdated | AccessListAge::Expired => {
+                (OUTAGE_GRACE_PERIOD, AccessListAge::Expired, "metrics clients and managers")
             }
         };
 
         // A short session may be noticed only by the age that it has reset.
-        let reconnected = changes.wait_for(|s| s.connection.is_some() || s.client_list != age);
+        let reconnected = changes.wait_for(|s| s.connection.is_some() || s.access_lists != age);
         let has_expired = tokio::time::timeout(lifetime, reconnected).await.is_err();
         if has_expired {
-            tracing::warn!("no manager is reachable; rejecting {rejected} until one is");
+            tracing::warn!("no leader is reachable; rejecting {rejected} until one is");
             state.send_modify(|state| {
                 if state.connection.is_none() {
-                    state.client_list = next_age;
+                    state.access_lists = next_age;
                 }
             });
         }
@@ -171,9 +178,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn isolated_node_stops_accepting_clients() {
         let api_clients = vec![ApiClient::default()];
-        let message = Some(SessionMessage { api_clients, ..SessionMessage::default() });
+        let managers = vec![ManagerPeer { node_id: "m1".into(), ..ManagerPeer::default() }];
+        let message = Some(SessionMessage { api_clients, managers, ..SessionMessage::default() });
         let state = watch::Sender::new(SessionState { message, ..SessionState::default() });
-        tokio::spawn(expire_clients(state.clone()));
+        tokio::spawn(expire_access_lists(state.clone()));
 
         sleep(CLIENT_LIST_LIFETIME / 2).await;
         assert!(state.borrow().find_api_client(|_| true).is_some());
@@ -181,8 +189,10 @@ mod tests {
         sleep(CLIENT_LIST_LIFETIME).await;
         assert!(state.borrow().find_api_client(|_| true).is_none());
         assert!(state.borrow().find_metrics_client(|_| true).is_some());
+        assert!(state.borrow().is_manager(Id::new("m1")));
 
-        sleep(METRICS_GRACE_PERIOD).await;
+        sleep(OUTAGE_GRACE_PERIOD).await;
         assert!(state.borrow().find_metrics_client(|_| true).is_none());
+        assert!(!state.borrow().is_manager(Id::new("m1")));
     }
 }

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use futures::{Stream, StreamExt};
 use swarm_agent::session_state::SessionState;
 use swarm_api::NodeRole;
+use swarm_api::id::Id;
 use swarm_ca::Caller;
 use swarm_client::engine::{chunk_reader, chunk_writer};
 use swarm_docker_api::{ApiServer, User};
@@ -94,9 +95,7 @@ impl EngineService {
             return Err(Status::permission_denied("only managers may access a node's containers"));
         };
 
-        let state = self.session.borrow();
-        let mut managers = state.message.iter().flat_map(|message| &message.managers);
-        if node_id == local_node_id || managers.any(|manager| manager.node_id == *node_id) {
+        if node_id == local_node_id || self.session.borrow().is_manager(Id::new(node_id)) {
             return Ok(());
         }
 

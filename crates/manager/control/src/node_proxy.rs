@@ -64,7 +64,15 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         // The first chunk names the target node.
         let mut inbound = request.into_inner();
         let first_chunk = inbound.message().await?.unwrap_or_default();
-        self.try_read_barrier().await;
+        let is_current = self.try_read_barrier().await;
+
+        // The target would take the call for this manager's own, although the caller may have been
+        // removed since this manager was cut off.
+        if !is_current && self.is_other_node(caller.as_ref()) {
+            let message = "without a leader, a manager does not connect other nodes to containers";
+            return Err(Status::permission_denied(message));
+        }
+
         let node = self
             .store
             .view()
@@ -144,10 +152,15 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
 }
 
 impl EngineProxyService {
-    /// Waits until the store is up to date, but continues with the local state if that fails or
-    /// takes longer than [`READ_BARRIER_TIMEOUT`].
-    async fn try_read_barrier(&self) {
-        let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.catch_up()).await;
+    /// Waits until the store is up to date. Returns `false` if that fails or takes longer than
+    /// [`READ_BARRIER_TIMEOUT`].
+    async fn try_read_barrier(&self) -> bool {
+        matches!(timeout(READ_BARRIER_TIMEOUT, self.managers.catch_up()).await, Ok(Ok(())))
+    }
+
+    fn is_other_node(&self, caller: Option<&Caller>) -> bool {
+        let local = self.credentials.identity();
+        matches!(caller, Some(Caller::Node { node_id, .. }) if *node_id != local.node_id)
     }
 }
 

@@ -271,6 +271,25 @@ async fn leader_without_a_quorum_serves_no_reads_from_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn isolated_manager_connects_no_other_manager_to_containers() {
+    let leader = bootstrap().await;
+    let follower = join(&leader, &leader.manager_token().await).await;
+    let channel = follower.credentials.manager_channel(&leader.addr.to_string()).unwrap();
+    let client = engine_proxy_client::EngineProxyClient::new(channel);
+    let connect = async || {
+        let chunk = EngineChunk { node: "missing".into(), ..EngineChunk::default() };
+        let error = client.clone().connect_engine(tokio_stream::once(chunk)).await.err().unwrap();
+        // Only an accepted caller learns that the node does not exist.
+        if error.code() == tonic::Code::NotFound { Ok(()) } else { Err(error) }
+    };
+    retry(connect).await;
+
+    follower.stop().await;
+    assert_eq!(connect().await.unwrap_err().code(), tonic::Code::PermissionDenied);
+    leader.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_manager_restores_cluster_state() {
     let mut host = bootstrap().await;
     host.add_secret("one").await.unwrap();

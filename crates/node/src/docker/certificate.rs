@@ -179,7 +179,7 @@ fn find_tls_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_agent::session_state::ClientListAge;
+    use swarm_agent::session_state::AccessListAge;
 
     use super::*;
     use crate::docker::port::find_client;
@@ -188,12 +188,12 @@ mod tests {
     fn outdated_client_passes_the_handshake_but_not_the_api_port() {
         let api_clients = vec![ApiClient { digest: "d".into(), ..ApiClient::default() }];
         let message = Some(SessionMessage { api_clients, ..SessionMessage::default() });
-        let client_list = ClientListAge::Outdated;
-        let mut session = SessionState { message, client_list, ..SessionState::default() };
+        let access_lists = AccessListAge::Outdated;
+        let mut session = SessionState { message, access_lists, ..SessionState::default() };
         assert!(find_tls_client(&session, "d").is_some());
         assert!(find_client(&session, "d").is_none());
 
-        session.client_list = ClientListAge::Expired;
+        session.access_lists = AccessListAge::Expired;
         assert!(find_tls_client(&session, "d").is_none());
     }
 }
