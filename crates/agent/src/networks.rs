@@ -46,7 +46,7 @@ use swarm_api::{
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
     Attachment, HostPort, Member, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox,
-    TunnelPaths, UsernsConfig,
+    SilentPorts, TunnelPaths, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -658,10 +658,14 @@ impl Networks {
         self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
     }
 
-    /// Makes a task that is about to stop ignore connections to its closed ports. Does nothing if
-    /// the task has no network namespace.
-    pub async fn silence_closed_ports(&self, task_id: &Id<Task>) -> Result<(), NetworksError> {
-        match self.shared.net.silence_closed_ports(task_id).await {
+    /// Makes a task that is about to stop ignore new connections. Does nothing if the task has no
+    /// network namespace.
+    pub async fn silence_ports(
+        &self,
+        task_id: &Id<Task>,
+        ports: SilentPorts,
+    ) -> Result<(), NetworksError> {
+        match self.shared.net.silence_ports(task_id, ports).await {
             Ok(()) | Err(NetError::UnknownSandbox(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -11,7 +11,7 @@ use swarm_api::id::Id;
 use swarm_api::{Task, duration};
 use swarm_http_proxy::supervisor::Report;
 use swarm_rpc::dispatcher_client::DispatcherClient;
-use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
+use swarm_rpc::{AwaitDrainedRequest, AwaitDrainedResponse, NetworksAppliedRequest};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -73,6 +73,14 @@ pub enum DrainError {
     RequestsInProgress { waited: Duration },
 }
 
+/// The outcome of removing a task from load balancing.
+#[derive(Debug)]
+pub struct Drain {
+    pub result: Result<(), DrainError>,
+    /// Whether a node may still select the task, because it is down or has not confirmed in time.
+    pub has_outdated_nodes: bool,
+}
+
 /// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DrainWaiter {
@@ -88,36 +96,35 @@ impl DrainWaiter {
     /// Waits until no node routes new connections to the task, for at most `DRAIN_TIMEOUT`. Then
     /// waits for the requests that are in flight or that HTTP proxies have in progress, for at most
     /// `grace_period`.
-    pub async fn wait(&self, task: &Task, grace_period: Duration) -> Result<(), DrainError> {
-        let Ok(has_requests) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
-            return Err(DrainError::Unconfirmed);
+    pub async fn wait(&self, task: &Task, grace_period: Duration) -> Drain {
+        let Ok(response) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
+            return Drain { result: Err(DrainError::Unconfirmed), has_outdated_nodes: true };
         };
 
-        if has_requests && timeout(grace_period, self.wait_for_requests(task)).await.is_err() {
-            return Err(DrainError::RequestsInProgress { waited: grace_period });
+        let mut result = Ok(());
+        if response.has_requests
+            && timeout(grace_period, self.wait_for_requests(task)).await.is_err()
+        {
+            result = Err(DrainError::RequestsInProgress { waited: grace_period });
         }
-        Ok(())
+        Drain { result, has_outdated_nodes: response.has_outdated_nodes }
     }
 
     async fn wait_for_requests(&self, task: &Task) {
-        loop {
-            let has_requests = self.wait_for_managers(task).await;
-            if !has_requests {
-                return;
-            }
+        while self.wait_for_managers(task).await.has_requests {
             sleep(RETRY_DELAY).await;
         }
     }
 
     /// Waits for the managers' confirmation, retrying on the next session if the current one
-    /// closes. Returns whether the task has requests in progress.
-    async fn wait_for_managers(&self, task: &Task) -> bool {
+    /// closes.
+    async fn wait_for_managers(&self, task: &Task) -> AwaitDrainedResponse {
         let mut session = self.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
             if let Some(connection) = &connection {
                 match await_drained(connection, task).await {
-                    Ok(has_requests) => return has_requests,
+                    Ok(response) => return response,
                     Err(error) => {
                         tracing::info!(
                             task = %task.id, %error,
@@ -131,7 +138,10 @@ impl DrainWaiter {
     }
 }
 
-async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Status> {
+async fn await_drained(
+    connection: &Connection,
+    task: &Task,
+) -> Result<AwaitDrainedResponse, Status> {
     let request = AwaitDrainedRequest {
         session_id: connection.session_id.clone(),
         service_id: task.service_id.clone(),
@@ -139,25 +149,7 @@ async fn await_drained(connection: &Connection, task: &Task) -> Result<bool, Sta
         task_id: task.id.clone(),
     };
     let response = DispatcherClient::new(connection.channel.clone()).await_drained(request).await?;
-    Ok(response.into_inner().has_requests)
-}
-
-/// Returns whether `task` stops permanently while a node on one of its networks is down. The
-/// drain does not wait for such a node, which still selects the task for a moment after it returns.
-pub fn has_outdated_clients(assignments: &Assignments, task: &Task) -> bool {
-    // The task continues if a shutdown of the host is aborted.
-    if assignments.tasks.get(task.id()).is_some_and(|current| current.should_run()) {
-        return false;
-    }
-
-    for attachment in &task.networks {
-        for node in assignments.nodes_on(attachment.network_id()) {
-            if assignments.peers.get(node.node_id()).is_some_and(|peer| !peer.ready) {
-                return true;
-            }
-        }
-    }
-    false
+    Ok(response.into_inner())
 }
 
 /// Reports the version that both the networks and the HTTP proxy have applied, until the connection
@@ -217,26 +209,16 @@ fn applied_request(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use swarm_api::{NetworkAttachment, TaskState};
-
     use super::*;
-    use crate::networks::plan::tests::fixture;
 
-    #[test]
-    fn clients_are_outdated_only_if_a_node_is_down_and_the_stop_is_final() {
-        let (mut assignments, network) = fixture();
-        let attachment = NetworkAttachment { network_id: network.id, ..Default::default() };
-        let mut task = Task { id: "t1".into(), networks: vec![attachment], ..Task::default() };
-        assert!(!has_outdated_clients(&assignments, &task));
+    #[tokio::test(start_paused = true)]
+    async fn nodes_are_outdated_without_a_confirmation() {
+        let session = watch::Sender::new(SessionState::default());
+        let waiter = DrainWaiter::new(session.subscribe());
 
-        Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).ready = false;
-        assert!(has_outdated_clients(&assignments, &task));
-
-        task.set_desired_state(TaskState::Running);
-        assignments.tasks.insert(task.id().to_owned(), Arc::new(task.clone()));
-        assert!(!has_outdated_clients(&assignments, &task));
+        let drain = waiter.wait(&Task::default(), Duration::ZERO).await;
+        assert_eq!(drain.result, Err(DrainError::Unconfirmed));
+        assert!(drain.has_outdated_nodes);
     }
 
     #[test]

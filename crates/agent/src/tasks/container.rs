@@ -9,6 +9,7 @@ mod access;
 mod create;
 mod device_volumes;
 mod docker_sockets;
+mod drain;
 mod error;
 mod files;
 mod hook;
@@ -33,7 +34,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_api::id::IdBuf;
 use swarm_api::{
     ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, Task,
@@ -51,9 +51,8 @@ use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::images::fetch::Fetcher;
 use crate::networks::connections::ConnectionMonitor;
-use crate::networks::drain::{DrainError, DrainWaiter, has_outdated_clients};
+use crate::networks::drain::{DrainError, DrainWaiter};
 use crate::networks::interface::interfaces;
-use crate::networks::requests::wait_until_served;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease::Lease;
@@ -321,12 +320,7 @@ impl Controller for ContainerController {
                 Phase::Running => {}
             }
 
-            if let Err(error) = self.drain(&container).await {
-                tracing::info!(task = %self.task.id, %error, "timed out draining the task");
-                *self.drain_error.lock() = Some(error);
-            }
-
-            self.stop(&container).await?;
+            self.drain_and_stop(&container).await?;
             // Removing the sandbox would discard data that the container has sent but that its
             // clients have not acknowledged yet.
             self.connections().wait_until_acked().await;
@@ -449,32 +443,6 @@ impl ContainerController {
     /// container would otherwise appear after the task has been stopped or removed.
     async fn wait_for_creation(&self) {
         drop(self.create_lock.lock().await);
-    }
-
-    /// Waits until no new connections arrive, and the requests that did arrive are served. A step
-    /// that times out does not skip the later ones.
-    async fn drain(&self, container: &ContainerState) -> Result<(), DrainError> {
-        let networks = self.networks();
-        if networks.is_empty() {
-            return Ok(());
-        }
-
-        let node = &self.node;
-        let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
-        let task = Task { networks, ..self.task.clone() };
-        let drained = node.drain.wait(&task, grace).await;
-
-        let assignments = node.assignments.borrow().clone();
-        if assignments.is_some_and(|assignments| has_outdated_clients(&assignments, &task))
-            && let Err(error) = node.networks.silence_closed_ports(task.id()).await
-        {
-            tracing::warn!(task = %task.id, %error, "failed to silence the closed ports");
-        }
-
-        self.connections().wait_until_quiet().await;
-        let served =
-            wait_until_served(&node.networks, &node.engine, self.task.id(), &container.id, grace);
-        drained.and(served.await)
     }
 
     /// Returns the ports that the task's service publishes.

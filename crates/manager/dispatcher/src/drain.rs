@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use swarm_api::id::Id;
 use swarm_api::{Network, Node, Task};
-use swarm_rpc::AwaitDrainedRequest;
+use swarm_rpc::{AwaitDrainedRequest, AwaitDrainedResponse};
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
@@ -20,10 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// the call.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
+/// How one node treats a task that is being stopped.
+#[derive(PartialEq)]
+enum NodeDrain {
+    Idle,
+    /// It opens no new connections, but may have requests in flight or in its HTTP proxy.
+    HasRequests,
+    /// It is down, and may still select the task.
+    Outdated,
+}
+
 /// Waits until every node on the task's networks has applied the current state of its service. Also
 /// waits for nodes without a session until they are marked down, because their forwarding tables
-/// remain active while the daemon restarts or searches for a new leader. Returns whether a node
-/// still has requests to the task.
+/// remain active while the daemon restarts or searches for a new leader.
 ///
 /// Each call recomputes other nodes' assignments, so `node_id` is limited to its own services and
 /// networks.
@@ -31,12 +40,12 @@ pub(super) async fn wait_drained(
     shared: &Shared,
     node_id: &Id<Node>,
     request: &AwaitDrainedRequest,
-) -> bool {
+) -> AwaitDrainedResponse {
     let view = shared.store.view();
-    let Some(caller) = view.get::<Node>(node_id) else { return false };
+    let Some(caller) = view.get::<Node>(node_id) else { return AwaitDrainedResponse::default() };
     let service_id = Id::new(&request.service_id);
     if !view.tasks_by_node(node_id).any(|task| task.service_id() == service_id) {
-        return false;
+        return AwaitDrainedResponse::default();
     }
 
     let caller_networks = node_networks(&view, caller);
@@ -53,39 +62,44 @@ pub(super) async fn wait_drained(
     let scope = Scope { services, ..Scope::default() };
     let task_id = Id::new(&request.task_id);
     let drains = affected.map(|node| drain_node(shared, node.id(), &scope, task_id));
-    join_all(drains).await.into_iter().any(|has_requests| has_requests)
+    let drains = join_all(drains).await;
+
+    AwaitDrainedResponse {
+        has_requests: drains.contains(&NodeDrain::HasRequests),
+        has_outdated_nodes: drains.contains(&NodeDrain::Outdated),
+    }
 }
 
-/// Waits until the node has applied `scope`. Returns whether it still has requests to the task, in
-/// flight or in its HTTP proxy.
+/// Waits until the node has applied `scope`, and briefly for its requests to the task.
 async fn drain_node(
     shared: &Shared,
     node_id: &Id<Node>,
     scope: &Scope,
     task_id: &Id<Task>,
-) -> bool {
-    wait_applied(shared, node_id, scope).await;
+) -> NodeDrain {
+    if !wait_applied(shared, node_id, scope).await {
+        return NodeDrain::Outdated;
+    }
 
-    let Some(session) = shared.sessions.get(node_id) else {
-        // The node's list of draining tasks was lost with its session. Assume that requests remain,
-        // unless the node is down or removed.
-        return shared.store.view().get::<Node>(node_id).is_some_and(|node| !node.is_down());
-    };
-    // If the wait times out or the session closes, requests may remain.
-    let is_idle = timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await.unwrap_or(false);
-    !is_idle
+    // The node's list of draining tasks is lost with its session, so requests may remain.
+    let Some(session) = shared.sessions.get(node_id) else { return NodeDrain::HasRequests };
+    match timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await {
+        Ok(true) => NodeDrain::Idle,
+        Ok(false) | Err(_) => NodeDrain::HasRequests,
+    }
 }
 
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied
-/// them.
-pub(super) async fn wait_applied(shared: &Shared, node_id: &Id<Node>, scope: &Scope) {
+/// them. Returns `false` if it is down or removed instead.
+pub(super) async fn wait_applied(shared: &Shared, node_id: &Id<Node>, scope: &Scope) -> bool {
     while let Some(session) = wait_for_session(shared, node_id).await {
         // If the session closes first, the wait is repeated with the node's next session.
         let change = session.queue_changes(scope.clone());
         if session.wait_settled(change).await {
-            return;
+            return true;
         }
     }
+    false
 }
 
 /// Waits for the node to have an active session. Returns `None` if the node is down or removed.

@@ -500,13 +500,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<AwaitDrainedResponse>, Status> {
         let session = self.find_session(&request, &request.get_ref().session_id)?;
         let drained = drain::wait_drained(&self.shared, &session.node_id, request.get_ref());
-        let has_requests = tokio::select! {
-            has_requests = drained => has_requests,
-            () = session.closed.cancelled() => return Err(Status::unavailable(SESSION_INVALID)),
+        tokio::select! {
+            response = drained => Ok(Response::new(response)),
+            () = session.closed.cancelled() => Err(Status::unavailable(SESSION_INVALID)),
             () = tokio::time::sleep(DRAIN_TIMEOUT) => {
-                return Err(Status::deadline_exceeded("timed out waiting to drain the task"));
+                Err(Status::deadline_exceeded("timed out waiting to drain the task"))
             }
-        };
-        Ok(Response::new(AwaitDrainedResponse { has_requests }))
+        }
     }
 }

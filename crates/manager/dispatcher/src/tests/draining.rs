@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use swarm_api::id::Id;
 use swarm_orchestrator::testing::publish_port;
-use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
+use swarm_rpc::{AwaitDrainedRequest, AwaitDrainedResponse, NetworksAppliedRequest};
 
 use super::*;
 
@@ -25,14 +25,19 @@ impl TestDispatcher {
         self.dispatcher.networks_applied(request).await.unwrap();
     }
 
-    async fn await_drained(&self, agent: &Agent, network: &str) -> Result<(), Status> {
+    async fn await_drained(
+        &self,
+        agent: &Agent,
+        network: &str,
+    ) -> Result<AwaitDrainedResponse, Status> {
         let request = AwaitDrainedRequest {
             session_id: agent.session_id.clone(),
             service_id: "web".into(),
             network_ids: vec![network.into()],
             task_id: String::new(),
         };
-        self.dispatcher.await_drained(request_from(&agent.node_id, request)).await.map(drop)
+        let response = self.dispatcher.await_drained(request_from(&agent.node_id, request)).await?;
+        Ok(response.into_inner())
     }
 }
 
@@ -94,7 +99,7 @@ async fn drain_skips_down_and_unrelated_nodes() {
         sleep_secs(1.0).await;
     };
     tokio::select! {
-        drained = leader.await_drained(&a, "ingress") => drained.unwrap(),
+        drained = leader.await_drained(&a, "ingress") => assert!(drained.unwrap().has_outdated_nodes),
         () = heartbeat_loop(None) => {}
     }
     // After reconnecting, the node must apply the change.
@@ -130,7 +135,7 @@ async fn drain_waits_for_sessionless_node_until_down() {
         leader.ack_networks_applied(&b, latest_version(&mut stream_b).await).await;
     };
     let (drained, ()) = tokio::join!(leader.await_drained(&a, "ingress"), connecting);
-    drained.unwrap();
+    assert!(!drained.unwrap().has_outdated_nodes);
     assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
     world.set_node_state("b", NodeState::NodeDown);
     let leader = start_dispatcher(&world.store);

@@ -58,6 +58,7 @@ pub(super) const VNI: Field = transport_field(12, 3);
 
 pub(super) const TCP_SYN: u8 = 0x02;
 pub(super) const TCP_RST: u8 = 0x04;
+pub(super) const TCP_ACK: u8 = 0x10;
 
 impl Rule {
     pub(super) fn protocol(self, number: c_int) -> Self {

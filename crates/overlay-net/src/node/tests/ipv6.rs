@@ -52,7 +52,7 @@ async fn dual_stack_works_within_and_across_hosts() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn stopping_container_ignores_connections_to_closed_ports() {
+async fn stopping_container_ignores_new_connections() {
     let cluster = TestCluster::new(2).await;
     cluster.apply(1, &[(0, 10), (1, 11)], with_ipv6).await;
     let client = cluster.create_container(0, 1, 10, vec![]).await;
@@ -64,7 +64,16 @@ async fn stopping_container_ignores_connections_to_closed_ports() {
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{to}");
     }
 
-    cluster.hosts[1].net.silence_closed_ports("c11").await.unwrap();
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::All).await.unwrap();
+    for to in addresses {
+        let remote = request_tcp(&client, (to, 80)).await.unwrap_err();
+        assert_eq!(remote.kind(), ErrorKind::TimedOut, "{to}");
+        assert!(request_tcp(&server, (to, 80)).await.unwrap().starts_with("server"));
+    }
+    serve_tcp(&client, 80, "client").await;
+    assert!(request_tcp(&server, (address(1, 10), 80)).await.unwrap().starts_with("client"));
+
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::Closed).await.unwrap();
     for to in addresses {
         let remote = request_tcp(&client, (to, 81)).await.unwrap_err();
         assert_eq!(remote.kind(), ErrorKind::TimedOut, "{to}");

@@ -96,7 +96,7 @@ async fn connection_to_an_outdated_backend_waits_for_the_next_table() {
 
     // The server of the first backend has exited, and the second has already been removed.
     let _stopping = cluster.create_container(1, 1, 11, vec![]).await;
-    cluster.hosts[1].net.silence_closed_ports("c11").await.unwrap();
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::Closed).await.unwrap();
 
     let to = (address(1, 5), 80).into();
     let connect = || client.run(move || TcpStream::connect_timeout(&to, Duration::from_secs(60)));

@@ -1,0 +1,77 @@
+//! Stops a running task without failing its requests; see "Stopping a task" in
+//! `docs/design/networking.md`. A step that times out does not skip the later ones.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use swarm_api::Task;
+use swarm_api::defaults::STOP_GRACE_PERIOD;
+use swarm_engine::ContainerState;
+use swarm_overlay_net::SilentPorts;
+use tokio::time::timeout;
+
+use super::ContainerController;
+use crate::networks::requests::wait_until_served;
+use crate::tasks::controller::StepError;
+
+/// Time after the stop signal within which a server without a graceful shutdown has exited.
+const ABRUPT_EXIT_PERIOD: Duration = Duration::from_secs(2);
+
+impl ContainerController {
+    /// Waits until no new connections arrive and the earlier requests are served, and then stops
+    /// the container.
+    pub(super) async fn drain_and_stop(&self, container: &ContainerState) -> Result<(), StepError> {
+        let networks = self.networks();
+        if networks.is_empty() {
+            return self.stop(container).await;
+        }
+
+        let node = &self.node;
+        let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
+        let task = Task { networks, ..self.task.clone() };
+        let drain = node.drain.wait(&task, grace).await;
+        self.connections().wait_until_quiet().await;
+
+        // An outdated node can return at any moment, and the server's exit would reset a connection
+        // that it has just opened.
+        let is_silenced = drain.has_outdated_nodes && self.is_stop_final();
+        if is_silenced {
+            self.silence(SilentPorts::All).await;
+        }
+
+        let served =
+            wait_until_served(&node.networks, &node.engine, task.id(), &container.id, grace).await;
+        if let Err(error) = drain.result.and(served) {
+            tracing::info!(task = %task.id, %error, "timed out draining the task");
+            *self.drain_error.lock() = Some(error);
+        }
+
+        if is_silenced { self.stop_silenced(container).await } else { self.stop(container).await }
+    }
+
+    /// Stops a container whose ports are all silent. A server that outlives the signal gets
+    /// connections again, because it may need them to hand over its work.
+    async fn stop_silenced(&self, container: &ContainerState) -> Result<(), StepError> {
+        let mut stopping = pin!(self.stop(container));
+        if let Ok(result) = timeout(ABRUPT_EXIT_PERIOD, &mut stopping).await {
+            return result;
+        }
+
+        let (result, ()) = tokio::join!(stopping, self.silence(SilentPorts::Closed));
+        result
+    }
+
+    /// Returns whether the managers have stopped the task. One that stops for a shutdown of the host
+    /// continues if that is aborted.
+    fn is_stop_final(&self) -> bool {
+        let assignments = self.node.assignments.borrow();
+        let Some(assignments) = assignments.as_ref() else { return false };
+        assignments.tasks.get(self.task.id()).is_none_or(|task| !task.should_run())
+    }
+
+    async fn silence(&self, ports: SilentPorts) {
+        if let Err(error) = self.node.networks.silence_ports(self.task.id(), ports).await {
+            tracing::warn!(task = %self.task.id, %error, "failed to silence the ports");
+        }
+    }
+}
