@@ -209,6 +209,16 @@ fn client_fails_over_to_another_manager() {
         assert!(endpoint.contains(&host), "{endpoint}");
     }
     remote.wait_authorized("admin");
+
+    // The client still reaches the isolated manager.
+    let first = ["m1", "m2", "m3"]
+        .into_iter()
+        .min_by_key(|node| endpoint.find(&format!("tcp://{}:", remote.cluster.address(node))))
+        .expect("the list is not empty");
+    remote.cluster.lab_command("fault", &["partition", first]).ok();
+    remote.wait_authorized("admin");
+    remote.cluster.lab_command("heal", &[]).ok();
+
     for (node, survivors) in [("m1", ["m2", "m3"]), ("m2", ["m1", "m3"])] {
         remote.cluster.lab().kill(node).expect("node should be running");
         let start = Instant::now();

@@ -1,5 +1,5 @@
 //! Connections to remote daemons, over TLS with a client certificate or through the user's `ssh`.
-//! With multiple endpoints, the first to respond is used.
+//! With multiple endpoints, the first to respond is used, unless only another one has a leader.
 
 use std::io;
 use std::path::Path;
@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use swarm_ca::ClientCredentials;
+use swarm_rpc::InfoRequest;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};
 use tokio::time::timeout;
 
@@ -23,6 +24,8 @@ use crate::{Client, Connection};
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 /// Timeout for a TLS connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time spent on finding a manager that has a leader. Without a quorum, it can delay every command.
+const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for an SSH connection, which may include a password prompt.
 const SSH_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -44,8 +47,27 @@ impl Endpoints {
     /// Connects to the first endpoint that responds, and fails if none does. The client reconnects
     /// on demand to any available endpoint.
     pub async fn open(self) -> io::Result<Client> {
-        let stream = self.connect(0).await?;
-        Ok(Arc::new(self).client(0, Some(stream)))
+        let endpoints = Arc::new(self);
+        let stream = endpoints.connect(0).await?;
+        let first = endpoints.clone().client(0, Some(stream));
+        if endpoints.endpoints.len() == 1 || has_leader(&first).await {
+            return Ok(first);
+        }
+
+        // A manager that is cut off from the others still accepts clients.
+        let attempts = (1..endpoints.endpoints.len()).map(|i| endpoints.open_with_leader(i));
+        match timeout(LEADER_SEARCH_TIMEOUT, first_success(attempts.collect())).await {
+            Ok(Ok(other)) => Ok(other),
+            // The first one waits for an election, or explains the loss of quorum.
+            Ok(Err(_)) | Err(_) => Ok(first),
+        }
+    }
+
+    /// Connects to the endpoint at `index`. Fails unless it is a manager that has a leader.
+    async fn open_with_leader(self: &Arc<Self>, index: usize) -> io::Result<Client> {
+        let stream = self.connect_to(&self.endpoints[index]).await?;
+        let client = self.clone().client(index, Some(stream));
+        if has_leader(&client).await { Ok(client) } else { Err(io::Error::other("no leader")) }
     }
 
     /// Returns a connection that starts with `client`. Each reconnect prefers the next endpoint,
@@ -119,6 +141,11 @@ impl Endpoints {
             }
         }
     }
+}
+
+async fn has_leader(client: &Client) -> bool {
+    let info = timeout(LEADER_SEARCH_TIMEOUT, client.node().info(InfoRequest {})).await;
+    matches!(info, Ok(Ok(info)) if info.get_ref().control_available)
 }
 
 /// Starts each attempt after `ATTEMPT_DELAY` or a failure, and returns the first success. If all
