@@ -6,6 +6,7 @@
 //! generates the requests.
 
 mod load;
+mod outdated_node;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
