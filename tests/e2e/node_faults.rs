@@ -100,7 +100,7 @@ fn leader_with_a_wrong_clock_hands_over() {
         }
     };
 
-    // The first clock fault of a host restarts its daemon, which would cause an election by itself.
+    // The first clock fault of a host restarts its daemon, which would cause an election.
     for manager in managers {
         cluster.lab_command("fault", &["clock", manager, "1"]).ok();
         wait_until_ready();

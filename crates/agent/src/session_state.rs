@@ -18,7 +18,7 @@ const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(300);
 /// the containers. Both matter most during an outage.
 const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How far a node trusts its lists of API clients and managers, given the time that it has had no
+/// The validity of a node's lists of API clients and managers, given its time without a
 /// session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AccessListAge {

@@ -20,13 +20,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// the call.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
-/// How one node treats a task that is being stopped.
+/// The traffic of one node to a task that is being stopped.
 #[derive(PartialEq)]
 enum NodeDrain {
     Idle,
-    /// It opens no new connections, but may have requests in flight or in its HTTP proxy.
+    /// The node opens no new connections, but may have requests in flight or in its HTTP proxy.
     HasRequests,
-    /// It is down, and may still select the task.
+    /// The node is down, and may still select the task.
     Outdated,
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Session {
     recovered_at: Mutex<Instant>,
     /// The latest problems of the node, with the time of their receipt.
     pub(crate) problems: Mutex<Option<(Instant, Vec<swarm_api::Problem>)>>,
-    /// How far the node's clock was ahead at its last heartbeat, in milliseconds. Unlike the stored
+    /// The lead of the node's clock at its last heartbeat, in milliseconds. Unlike the stored
     /// value, it never refers to the clock of a previous leader.
     pub(crate) skew_ms: Mutex<Option<i64>>,
     /// The value of `Pending::singleton_changes` when the lease requirement was last computed, and
