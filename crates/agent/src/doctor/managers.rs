@@ -1,6 +1,7 @@
 //! Problems of the node's session with the managers.
 
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, SystemTime};
 
 use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -40,17 +41,14 @@ impl Check<Doctor> for ManagerSession {
         &[CLUSTER_REVERTED, MANAGERS_UNREACHABLE, TASK_STATUS_UNDELIVERED, TASK_STATUS_REJECTED]
     }
 
-    fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
+    fn check(&self, node: &Doctor, now: UnixTime, report: &mut Report) {
         let rejection = node.session.borrow().removal_reason.clone();
         if let Some(cause) = rejection {
             let remedy = "run 'swarmctl leave' and then 'swarmctl join' on this machine";
             report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
         } else if node.session.borrow().connection.is_none() {
-            let cause = "no manager is reachable from this node, or they have no leader";
-            let remedy = "check that a majority of the managers are running and that their ports \
-                          are reachable; if their addresses have changed, run 'swarmctl cluster \
-                          set-managers ADDRESS' on this node";
-            report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
+            let identity = node.credentials.identity();
+            report_no_session(identity.not_before..identity.not_after, now.into(), report);
         }
 
         let revert = node.machine.cluster_revert();
@@ -68,6 +66,23 @@ impl Check<Doctor> for ManagerSession {
         let delivery = node.status_queue.problems();
         check_delivery(&delivery, &node.current_assignments(), Instant::now(), report);
     }
+}
+
+/// Reports the missing session. A clock that is far off fails every TLS handshake, so no other node
+/// can compare it. The `validity` of the node's own certificate is the only evidence.
+fn report_no_session(validity: Range<SystemTime>, now: SystemTime, report: &mut Report) {
+    let mut cause = "no manager is reachable from this node, or they have no leader".to_owned();
+    let mut remedy = "check that a majority of the managers are running and that their ports are \
+                      reachable; if their addresses have changed, run 'swarmctl cluster \
+                      set-managers ADDRESS' on this node"
+        .to_owned();
+
+    if !validity.contains(&now) {
+        let state = if now < validity.start { "is not valid yet" } else { "has expired" };
+        cause = format!("{cause}; by this node's clock, its certificate {state}");
+        remedy = format!("check this node's date; if it is correct, {remedy}");
+    }
+    report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
 }
 
 fn check_delivery(
@@ -105,6 +120,16 @@ mod tests {
     use swarm_api::id::IdBuf;
 
     use super::*;
+
+    #[test]
+    fn names_the_clock_only_if_it_invalidates_the_certificate() {
+        let day = |number: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(number * 86_400);
+        for (today, ending) in [(30, "not valid yet"), (150, "no leader"), (500, "has expired")] {
+            let mut report = Report::default();
+            report_no_session(day(100)..day(190), day(today), &mut report);
+            assert!(report.problems[0].cause.ends_with(ending), "day {today}");
+        }
+    }
 
     #[test]
     fn reports_lasting_failures_and_rejections_of_assigned_tasks() {
