@@ -55,7 +55,7 @@ impl Endpoints {
         }
 
         // A manager that is cut off from the others still accepts clients.
-        let attempts = (1..endpoints.endpoints.len()).map(|i| endpoints.open_with_leader(i));
+        let attempts = (0..endpoints.endpoints.len()).map(|i| endpoints.open_with_leader(i));
         match timeout(LEADER_SEARCH_TIMEOUT, first_success(attempts.collect())).await {
             Ok(Ok(other)) => Ok(other),
             // The first one waits for an election, or explains the loss of quorum.
@@ -128,6 +128,13 @@ impl Endpoints {
 
                 match timeout(CONNECT_TIMEOUT, credentials.connect(host, *port)).await {
                     Ok(Ok(stream)) => Ok(Box::new(stream)),
+                    Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                        let message = format!(
+                            "{endpoint}: the node closed the connection; if it has had no leader \
+                             for five minutes, run the command on its host"
+                        );
+                        Err(io::Error::new(error.kind(), message))
+                    }
                     Ok(Err(error)) => {
                         Err(io::Error::new(error.kind(), format!("{endpoint}: {error}")))
                     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt};
-use swarm_agent::session_state::SessionState;
+use swarm_agent::session_state::{AccessListAge, SessionState};
 use swarm_api::NodeRole;
 use swarm_api::id::Id;
 use swarm_ca::Caller;
@@ -99,7 +99,11 @@ impl EngineService {
             return Ok(());
         }
 
-        let message = format!("node {node_id} is not a known manager");
+        let message = if self.session.borrow().access_lists == AccessListAge::Expired {
+            "the node has had no leader for a day: run the command on its host".to_owned()
+        } else {
+            format!("node {node_id} is not a known manager")
+        };
         Err(Status::permission_denied(message))
     }
 }

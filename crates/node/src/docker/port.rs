@@ -119,7 +119,8 @@ impl ClientPort {
         let mut connection = handshake?;
 
         let client = find_client(&self.session.borrow(), connection.cert_digest());
-        let client = client.ok_or_else(|| rejected("the client was removed"))?;
+        let client =
+            client.ok_or_else(|| rejected("the client was removed, or there is no leader"))?;
         let is_swarmctl = connection.is_grpc();
         if is_swarmctl && self.access == Access::ReadOnly {
             return Err(rejected("swarmctl cannot use a read-only port"));
