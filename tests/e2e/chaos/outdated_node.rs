@@ -14,16 +14,28 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs root"]
-fn requests_survive_a_task_that_stops_without_their_node_knowing() {
+fn requests_survive_an_exit_at_the_stop_signal() {
+    stop_task_while_worker_hangs("--stop-signal KILL", "1");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn requests_survive_a_kill_after_the_grace_period() {
+    stop_task_while_worker_hangs("--stop-signal WINCH --stop-grace-period 10s", "0.2");
+}
+
+fn stop_task_while_worker_hangs(stop_flags: &str, response_secs: &str) {
     let cluster = Cluster::with_busybox(1, 1);
     // The drain must time out before the worker is marked down.
     cluster.ctl("m1", &["update", "--dispatcher-heartbeat", "30s"]).ok();
     cluster.ctl("m1", &["network", "create", "net"]).ok();
     cluster.create_idle("client", "--network net --constraint node.role==worker");
-    let create = "swarmctl service create -q --name slow --network net --replicas 2 \
-                  --constraint node.role==manager --stop-signal KILL \
-                  busybox nc -ll -p 80 -e sh -c 'sleep 1; echo ok'";
-    cluster.shell("m1", create).ok();
+    let create = format!(
+        "swarmctl service create -q --name slow --network net --replicas 2 \
+         --constraint node.role==manager {stop_flags} \
+         busybox nc -ll -p 80 -e sh -c 'sleep {response_secs}; echo ok'"
+    );
+    cluster.shell("m1", &create).ok();
 
     let client = cluster.wait_container("client", "w1");
     eventually("the worker knows both tasks", || match client.resolve("tasks.slow") {

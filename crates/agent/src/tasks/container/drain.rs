@@ -8,14 +8,15 @@ use swarm_api::Task;
 use swarm_api::defaults::STOP_GRACE_PERIOD;
 use swarm_engine::ContainerState;
 use swarm_overlay_net::SilentPorts;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::ContainerController;
 use crate::networks::requests::wait_until_served;
 use crate::tasks::controller::StepError;
 
-/// Time after the stop signal within which a server without a graceful shutdown has exited.
-const ABRUPT_EXIT_PERIOD: Duration = Duration::from_secs(2);
+/// Time for which the ports are silent after the stop signal, within which a server without a
+/// graceful shutdown exits, and before the kill, within which its last requests finish.
+const EXIT_MARGIN: Duration = Duration::from_secs(2);
 
 impl ContainerController {
     /// Waits until no new connections arrive and the earlier requests are served, and then stops
@@ -34,9 +35,13 @@ impl ContainerController {
 
         // An outdated node can return at any moment, and the server's exit would reset a connection
         // that it has just opened.
-        let is_silenced = drain.has_outdated_nodes && self.is_stop_final();
-        if is_silenced {
-            self.silence(SilentPorts::All).await;
+        let mut silent = None;
+        if drain.has_outdated_nodes && self.is_stop_final() {
+            // A hook precedes the signal, and may need connections to hand over the server's work.
+            let has_hooks = !container.spec().pre_stop.is_empty();
+            let ports = if has_hooks { SilentPorts::Closed } else { SilentPorts::All };
+            self.silence(ports).await;
+            silent = Some(ports);
         }
 
         let served =
@@ -46,19 +51,30 @@ impl ContainerController {
             *self.drain_error.lock() = Some(error);
         }
 
-        if is_silenced { self.stop_silenced(container).await } else { self.stop(container).await }
-    }
-
-    /// Stops a container whose ports are all silent. A server that outlives the signal gets
-    /// connections again, because it may need them to hand over its work.
-    async fn stop_silenced(&self, container: &ContainerState) -> Result<(), StepError> {
-        let mut stopping = pin!(self.stop(container));
-        if let Ok(result) = timeout(ABRUPT_EXIT_PERIOD, &mut stopping).await {
-            return result;
+        if silent != Some(SilentPorts::All) {
+            return self.stop(container).await;
         }
 
-        let (result, ()) = tokio::join!(stopping, self.silence(SilentPorts::Closed));
-        result
+        let mut stopping = pin!(self.stop(container));
+        tokio::select! {
+            result = &mut stopping => result,
+            () = self.reopen_during(grace) => stopping.await,
+        }
+    }
+
+    /// Opens the ports between the stop signal and the kill at the end of `grace`, because a server
+    /// that outlives the signal may need connections to hand over its work.
+    async fn reopen_during(&self, grace: Duration) {
+        if grace <= 2 * EXIT_MARGIN {
+            return;
+        }
+        let kill_is_near = sleep(grace - EXIT_MARGIN);
+
+        sleep(EXIT_MARGIN).await;
+        self.silence(SilentPorts::Closed).await;
+
+        kill_is_near.await;
+        self.silence(SilentPorts::All).await;
     }
 
     /// Returns whether the managers have stopped the task. One that stops for a shutdown of the host
