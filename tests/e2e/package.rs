@@ -15,8 +15,7 @@ struct DpkgRoot(TempDir);
 
 impl DpkgRoot {
     fn new() -> Self {
-        let root = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
-            .expect("failed to create temp directory");
+        let root = create_staging_dir();
         let database = root.path().join("var/lib/dpkg");
         for dir in ["info", "updates", "triggers"] {
             std::fs::create_dir_all(database.join(dir)).expect("failed to create dpkg directory");
@@ -66,14 +65,26 @@ fn build_packages(bin_dir: &Path, output: &Path, formats: &[&str], keys: Option<
     Outcome::run(package.arg("--bin-dir").arg(bin_dir).arg("--output").arg(output)).ok();
 }
 
-/// Creates a directory with `swarmctl`, and a small program in place of each of the other binaries.
+/// Creates a directory with a small program in place of each binary.
 fn create_small_binaries(dir: &Path) {
     std::fs::create_dir(dir).expect("failed to create directory");
-    let mut strip = Command::new("strip");
-    Outcome::run(strip.arg("-o").arg(dir.join("swarmctl")).arg(binary("swarmctl"))).ok();
+
+    // Packaging runs `swarmctl` for its manual, and accepts no script in its place.
+    let source = dir.join("swarmctl.c");
+    let launcher = format!(
+        "#include <unistd.h>\nint main(int argc, char **argv) {{ return execv({:?}, argv); }}\n",
+        binary("swarmctl")
+    );
+    std::fs::write(&source, launcher).expect("failed to write the launcher");
+    Outcome::run(Command::new("cc").arg("-o").arg(dir.join("swarmctl")).arg(source)).ok();
+
     for name in DAEMON_BINARIES {
         std::fs::copy("/bin/true", dir.join(name)).expect("failed to copy /bin/true");
     }
+}
+
+fn create_staging_dir() -> TempDir {
+    TempDir::with_prefix_in("swarm-package-", "/var/tmp").expect("failed to create temp directory")
 }
 
 /// Runs a shell script in the staging directory.
@@ -87,8 +98,7 @@ fn packages_can_be_installed() {
     use install_script::{accepts_spare_key, installs_archive_from_url, rejects_invalid_releases};
     use rpm::rpm_installs_upgrades_and_uninstalls;
 
-    let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
-        .expect("failed to create temp directory");
+    let staging = create_staging_dir();
     // All formats contain the same tree, so only the package from which a cluster runs needs the
     // real binaries.
     let small = staging.path().join("small");
@@ -104,12 +114,14 @@ fn packages_can_be_installed() {
             accepts_spare_key,
             rejects_invalid_releases,
             rpm_installs_upgrades_and_uninstalls,
-            package_upgrade_and_removal_keep_containers_running,
         ]
     );
 }
 
-fn package_upgrade_and_removal_keep_containers_running(staging: &TempDir) {
+#[test]
+#[ignore = "needs root"]
+fn package_upgrade_and_removal_keep_containers_running() {
+    let staging = &create_staging_dir();
     let swarmd = binary("swarmd");
     let bin_dir = swarmd.parent().expect("binary should be in a directory");
     build_packages(bin_dir, &staging.path().join("debian"), &["deb"], None);
