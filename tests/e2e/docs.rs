@@ -22,7 +22,7 @@ use swarm_lab::Labs;
 use tempfile::TempDir;
 
 use self::page::Page;
-use crate::managed_plugins::Rclone;
+use crate::managed_plugins::{Rclone, wait_until_advertised};
 use crate::{demo, provision, volume_plugins};
 
 const TUTORIAL_LAB: &str = "tour";
@@ -242,6 +242,7 @@ fn storage_pages() {
         managed.set_variable("PLUGIN", &registry.push_plugin(&plugin.dir(), "rclone"));
     }
     managed.run(&cluster);
+    wait_until_advertised(&cluster, "w1", "rclone:latest", false);
 
     let _rclone = volume_plugins::start_rclone(&cluster, "m1");
     assert_contains(&run("docs/how-to/volume-plugins.md", &cluster), &["ls /data\nhello"]);

@@ -90,6 +90,16 @@ fn forget_active_mounts(pid: &str) {
     fs::write(path, state.to_string()).unwrap();
 }
 
+/// Waits until the managers know that a node has a plugin, or that it no longer has it.
+pub fn wait_until_advertised(cluster: &Cluster, node: &str, plugin: &str, is_expected: bool) {
+    let format = "{{range .Description.Engine.Plugins}}{{.Name}} {{end}}";
+    eventually(&format!("the managers have the current plugins of {node}"), || {
+        let names = cluster.ctl("m1", &["node", "inspect", "--format", format, node]).ok();
+        let is_listed = names.split_whitespace().any(|name| name == plugin);
+        if is_listed == is_expected { Ok(()) } else { Err(names) }
+    });
+}
+
 /// Returns the stderr of a command that must have failed.
 fn multiline_error(outcome: Outcome) -> String {
     assert_eq!(outcome.code, Some(1), "{outcome:?}");
@@ -161,6 +171,9 @@ fn installs_plugin_on_all_nodes() {
     let [remote, _] = registries.each_ref().map(|r| r.push_plugin(&plugin.dir(), "team/rclone"));
     let ctl = |line: &str| cluster.ctl("m1", &line.split(' ').collect::<Vec<_>>());
 
+    // Changes of the plugins must not wait for the next periodic heartbeat.
+    ctl("update --dispatcher-heartbeat 10m").ok();
+
     let error = multiline_error(ctl(&format!("plugin install --all-nodes {remote}")));
     assert!(error.contains("capabilities: [CAP_SYS_ADMIN]"), "{error}");
     let api = Docker::new(&cluster.docker_socket("m1"));
@@ -177,11 +190,13 @@ fn installs_plugin_on_all_nodes() {
     }
     let listed = ctl("plugin ls --all-nodes --format {{.Node}}/{{.Name}}/{{.Enabled}}").ok();
     assert_eq!(listed.trim(), "m1/rc:latest/true\nw1/rc:latest/true");
+    wait_until_advertised(&cluster, "w1", "rc:latest", true);
 
     let docker = DockerCli::for_node(&cluster, "w1");
     docker
         .shell("docker plugin disable rc && docker plugin upgrade --grant-all-permissions rc")
         .ok();
+    wait_until_advertised(&cluster, "w1", "rc:latest", false);
     assert!(ctl("plugin inspect --node w1 rc").ok().contains("TOKEN=t"));
     docker.shell(&format!("docker plugin install --grant-all-permissions {remote}")).ok();
     ctl("plugin enable --all-nodes rc").ok();

@@ -249,6 +249,7 @@ impl Agent {
             http_proxy: doctor.http_proxy.clone(),
             disk_pressure: config.disk_pressure,
             engine_labels: config.node_info.engine_labels,
+            plugin_changes: config.node_info.plugins.subscribe(),
             usage,
             doctor: doctor.clone(),
             state: session_sender,

@@ -53,6 +53,9 @@ const MAX_MESSAGE_SIZE: usize = 64 << 20;
 /// Interval at which heartbeats include the node description. Memory and CPUs can be hot-plugged,
 /// and the hostname may be set after startup.
 const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum delay before a changed description is repeated. This is the managers' minimum interval
+/// between two writes for a node.
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 /// Heartbeat period during a host shutdown, until the managers have recorded it. They store at most
@@ -73,6 +76,9 @@ pub struct SessionConfig {
     pub disk_pressure: watch::Receiver<DiskPressure>,
     /// Engine labels, which are reported as soon as they change.
     pub engine_labels: watch::Receiver<BTreeMap<String, String>>,
+    /// Notified when a volume plugin is added or removed. Until the managers know of a removal,
+    /// they assign tasks that cannot start.
+    pub plugin_changes: watch::Receiver<()>,
     /// Resource usage of the node and its tasks.
     pub usage: UsageFeed,
     pub doctor: Doctor,
@@ -290,8 +296,9 @@ impl TlsReport {
     }
 }
 
-/// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels, disk
-/// pressure, disk stamp or host network change. Each response renews the singleton lease.
+/// Sends heartbeats periodically, and immediately when the node's certificate, keys, labels,
+/// plugins, disk pressure, disk stamp or host network change. Each response renews the singleton
+/// lease.
 async fn send_heartbeats(
     config: &SessionConfig,
     mut client: DispatcherClient<Channel>,
@@ -307,6 +314,7 @@ async fn send_heartbeats(
     let mut host = config.networks.host_network();
     let mut labels = config.engine_labels.clone();
     labels.mark_unchanged();
+    let mut plugins = config.plugin_changes.clone();
     let mut usage = config.usage.latest.clone();
     let mut proxy_error = config.http_proxy.error();
     let mut stamp = config.machine.watch_stamp();
@@ -316,18 +324,20 @@ async fn send_heartbeats(
     config.http_proxy.take_traffic().await;
 
     let mut described_at = Instant::now();
-    let mut must_repeat_description = false;
+    let mut repeat_at: Option<Instant> = None;
     let mut tls = TlsReport::new(config.credentials.identity());
 
     loop {
+        let until_repeat = repeat_at.map_or(period, |at| at.duration_since(Instant::now()));
         let trigger = tokio::select! {
-            () = sleep(period) => Trigger::Routine,
+            () = sleep(period.min(until_repeat)) => Trigger::Routine,
             _ = identities.changed() => Trigger::Routine,
             Ok(()) = keys.changed() => Trigger::Routine,
             Ok(()) = disk.changed() => Trigger::Routine,
             Ok(()) = stamp.changed() => Trigger::Routine,
             Ok(()) = host.changed() => Trigger::DescriptionChanged,
             Ok(()) = labels.changed() => Trigger::DescriptionChanged,
+            Ok(()) = plugins.changed() => Trigger::DescriptionChanged,
             Ok(()) = proxy_error.changed() => Trigger::DescriptionChanged,
             () = config.announcement_due() => Trigger::DescriptionChanged,
         };
@@ -335,17 +345,11 @@ async fn send_heartbeats(
 
         let mut description = None;
         let is_description_due = described_at.elapsed() >= DESCRIPTION_INTERVAL;
-        if has_description_changed || must_repeat_description || is_description_due {
+        let is_repeat_due = repeat_at.take_if(|at| *at <= Instant::now()).is_some();
+        if has_description_changed || is_repeat_due || is_description_due {
             description = Some(config.describe().await);
             described_at = Instant::now();
-            // The description includes the current host network, so a change that is still unseen
-            // need not trigger another heartbeat.
-            host.mark_unchanged();
         }
-
-        // The leader stores at most one change per second and discards the others. In case it
-        // discards this one, the next heartbeat repeats the description.
-        must_repeat_description = has_description_changed;
 
         // Each usage sample is sent only once.
         let sample = match usage.has_changed() {
@@ -372,6 +376,11 @@ async fn send_heartbeats(
         let sent_at = Instant::now();
         let call_timeout = CALL_TIMEOUT.min(period * MAX_MISSED_HEARTBEATS);
         let response = with_timeout(call_timeout, client.heartbeat(request)).await?.into_inner();
+
+        // The leader discards a change that closely follows another, and does not say so.
+        if has_description_changed {
+            repeat_at = Some(Instant::now() + REPEAT_DELAY);
+        }
 
         config.machine.record_cluster_version(response.state_version);
         if let Some(lease) = &response.lease {

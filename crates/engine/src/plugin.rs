@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -51,6 +52,7 @@ pub struct Endpoint {
 pub struct Registry {
     dirs: Arc<[PathBuf]>,
     table: Arc<Mutex<Table>>,
+    changes: watch::Sender<()>,
 }
 
 /// Plugins keyed by [`base_name`]. A registered plugin hides a discovered one with the same name.
@@ -65,7 +67,13 @@ struct Table {
 impl Registry {
     /// Creates a registry that discovers plugins in `dirs`.
     pub(crate) fn new(dirs: Vec<PathBuf>) -> Self {
-        Self { dirs: dirs.into(), table: Arc::default() }
+        Self { dirs: dirs.into(), ..Self::default() }
+    }
+
+    /// Returns a receiver that is notified when a plugin is added or removed. A change in a plugin
+    /// directory is noticed by the next [refresh](Self::refresh).
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
     /// Adds a plugin, or replaces the registered plugin with this name. It is activated on first
@@ -73,11 +81,14 @@ impl Registry {
     pub fn register(&self, name: &str, endpoint: Endpoint) {
         let plugin = Plugin::new(name, Address::Unix(endpoint.socket), endpoint.mount_prefix);
         self.table.lock().registered.insert(base_name(name).to_owned(), Arc::new(plugin));
+        self.changes.send_replace(());
     }
 
     /// Removes a registered plugin. Has no effect if there is none with this name.
     pub fn unregister(&self, name: &str) {
-        self.table.lock().registered.remove(base_name(name));
+        if self.table.lock().registered.remove(base_name(name)).is_some() {
+            self.changes.send_replace(());
+        }
     }
 
     /// Performs the handshake with a plugin, waiting up to 15 seconds for it to open its socket.
@@ -106,21 +117,25 @@ impl Registry {
         let Ok(found) = spawn_blocking(move || discovery::scan(&dirs)).await else { return };
 
         let mut table = self.table.lock();
-        let mut previous = std::mem::take(&mut table.discovered);
+        let previous = std::mem::take(&mut table.discovered);
         table.invalid.clear();
         for (name, address) in found {
             let key = base_name(&name).to_owned();
             match address {
                 Ok(address) => {
                     // An unchanged plugin keeps the result of its handshake.
-                    let known = previous.remove(&key).filter(|known| *known.address() == address);
-                    let plugin = known.unwrap_or_else(|| spawn_activation(&name, address));
+                    let known = previous.get(&key).filter(|known| *known.address() == address);
+                    let plugin = known.cloned().unwrap_or_else(|| spawn_activation(&name, address));
                     table.discovered.insert(key, plugin);
                 }
                 Err(error) => {
                     table.invalid.insert(key, error.to_string());
                 }
             }
+        }
+
+        if previous.keys().ne(table.discovered.keys()) {
+            self.changes.send_replace(());
         }
     }
 
@@ -203,4 +218,28 @@ pub fn is_local_driver(driver: &str) -> bool {
 /// Returns the name of a plugin without the default tag.
 pub(crate) fn base_name(name: &str) -> &str {
     name.strip_suffix(":latest").unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn refresh_notifies_only_of_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let spec = dir.path().join("files.spec");
+        let registry = Registry::new(vec![dir.path().to_owned()]);
+        let mut changes = registry.subscribe();
+
+        std::fs::write(&spec, "unix:///nonexistent.sock").unwrap();
+        registry.refresh().await;
+        assert!(changes.borrow_and_update().has_changed());
+
+        registry.refresh().await;
+        assert!(!changes.borrow_and_update().has_changed());
+
+        std::fs::remove_file(&spec).unwrap();
+        registry.refresh().await;
+        assert!(changes.borrow_and_update().has_changed());
+    }
 }
