@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use crate::command::{Outcome, binary};
 use crate::image::busybox;
+use crate::panics;
 use crate::wait::eventually;
 
 /// Length in bytes to which the kernel truncates `/proc/PID/comm`.
@@ -120,6 +121,8 @@ impl Cluster {
     }
 
     fn start(options: &Options<'_>) -> Self {
+        panics::record();
+
         // Avoid tmpfs, which overlayfs may not support as an upper directory.
         let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
             .expect("failed to create lab directory");
@@ -357,6 +360,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.print_logs();
+            panics::print_first();
         }
         if let Err(error) = Labs::with_root(self.root.path()).remove(&self.name, &|_| {}) {
             eprintln!("lab {}: {error}", self.name);

@@ -22,6 +22,7 @@ mod http;
 mod image;
 mod isolation;
 mod kernel_state;
+mod panics;
 mod planted;
 mod receiver;
 mod registry;

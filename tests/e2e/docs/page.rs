@@ -116,7 +116,8 @@ impl Page {
         let outcome = Outcome::run(shell);
 
         eprintln!("{}: {:.1?}\n{}", self.path, start.elapsed(), outcome.stdout);
-        assert_eq!(outcome.code, Some(0), "{}: a command failed", self.path);
+        let last_command = outcome.stdout.rsplit("\n$ ").next().unwrap_or_default();
+        assert_eq!(outcome.code, Some(0), "{}: a command failed: {last_command}", self.path);
         outcome.stdout
     }
 
