@@ -269,8 +269,14 @@ fn accepts_service(docker: &Docker, changes: &Value) -> bool {
 fn services_that_docker_rejects_are_rejected() {
     let reference = ReferenceEngine::start();
     let theirs = reference.client();
-    let init = json!({"ListenAddr": "127.0.0.1:2377", "Availability": "drain"});
-    assert_eq!(theirs.post("/swarm/init", &init).unwrap().status, 200);
+    let init = json!({
+        "ListenAddr": "127.0.0.1:2377",
+        // Docker finds no address in a namespace that has only a loopback interface.
+        "AdvertiseAddr": "127.0.0.1",
+        "Availability": "drain",
+    });
+    let response = theirs.post("/swarm/init", &init).unwrap();
+    assert_eq!(response.status, 200, "{}", response.body);
     assert!(accepts_service(&theirs, &json!({})));
 
     let cluster = Cluster::new(1, 0);
