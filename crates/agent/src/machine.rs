@@ -113,11 +113,21 @@ impl LocalMachine {
         mut session: watch::Receiver<SessionState>,
         status_queue: StatusQueue,
     ) {
+        let mut stamped_session = None;
+
         // A rejected clone must not catch up with the original, so each step needs a session.
-        while session.wait_for(|state| state.connection.is_some()).await.is_ok() {
+        while let Some(session_id) = wait_for_session(&mut session).await {
+            // After a revert, a plain counter would repeat the values of later snapshots, so a new
+            // session continues from the time. A machine that is restored with its memory still has
+            // its old session, in which its corrected clock must not make the disk look recent.
+            let is_new_session = stamped_session.as_ref() != Some(&session_id);
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            let minimum = if is_new_session { now } else { 0 };
+
             let stamped = volume_users(&status_queue.tasks());
-            if let Err(error) = self.write_next_stamp().await {
-                tracing::debug!(%error, "failed to write the disk stamp");
+            match self.write_next_stamp(minimum).await {
+                Ok(()) => stamped_session = Some(session_id),
+                Err(error) => tracing::debug!(%error, "failed to write the disk stamp"),
             }
 
             tokio::time::sleep(STAMP_INTERVAL).await;
@@ -159,10 +169,8 @@ impl LocalMachine {
         }
     }
 
-    async fn write_next_stamp(&self) -> io::Result<()> {
-        // After a revert, a plain counter would repeat the values of later snapshots.
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let next = self.stamp().saturating_add(1).max(now);
+    async fn write_next_stamp(&self, minimum: u64) -> io::Result<()> {
+        let next = self.stamp().saturating_add(1).max(minimum);
 
         self.write(STAMP_FILE, encode(next)).await?;
         self.stamp.send_replace(next);
@@ -173,6 +181,12 @@ impl LocalMachine {
         let path = self.state_dir.join(name);
         spawn_blocking(move || swarm_disk::write_atomic(&path, 0o600, &content).map(drop)).await?
     }
+}
+
+/// Returns the ID of the current or next session, or `None` if there will be none.
+async fn wait_for_session(session: &mut watch::Receiver<SessionState>) -> Option<String> {
+    let state = session.wait_for(|state| state.connection.is_some()).await.ok()?;
+    state.connection.as_ref().map(|connection| connection.session_id.clone())
 }
 
 /// Returns the tasks that have managed volumes, and have at least begun to start.
@@ -217,12 +231,42 @@ fn decode(bytes: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session_state::Connection;
+    use crate::tasks::store::TaskStore;
+
+    #[tokio::test(start_paused = true)]
+    async fn stamp_catches_up_with_the_clock_only_in_a_new_session() {
+        let dir = tempfile::tempdir().unwrap();
+        let queue = StatusQueue::new(TaskStore::open(dir.path()).unwrap());
+        let task = Task { id: "db".into(), volumes: vec![Default::default()], ..Task::default() };
+        let state = TaskState::Running.into();
+        queue.record(&task, swarm_api::TaskStatus { state, ..Default::default() });
+
+        let channel = tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+        let connection =
+            Connection { channel, manager_addr: String::new(), session_id: "1".into() };
+        let session =
+            watch::Sender::new(SessionState { connection: Some(connection), ..Default::default() });
+
+        let machine = Arc::new(LocalMachine::open(dir.path(), dir.path()).unwrap());
+        let mut stamps = machine.watch_stamp();
+        tokio::spawn(machine.clone().advance_stamp(session.subscribe(), queue));
+        let first = *stamps.wait_for(|stamp| *stamp != 0).await.unwrap();
+
+        // The machine is restored with the memory that it had an hour ago.
+        let old = first - 3600;
+        machine.stamp.send_replace(old);
+        assert_eq!(*stamps.wait_for(|stamp| *stamp != old).await.unwrap(), old + 1);
+
+        session.send_modify(|state| state.connection.as_mut().unwrap().session_id = "2".into());
+        assert!(*stamps.wait_for(|stamp| *stamp != old + 1).await.unwrap() >= first);
+    }
 
     #[tokio::test]
     async fn only_the_boot_id_is_lost_in_a_reboot() {
         let [state, run, empty_run] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let first = LocalMachine::open(state.path(), run.path()).unwrap();
-        first.write_next_stamp().await.unwrap();
+        first.write_next_stamp(0).await.unwrap();
         first.record_rejection("a clone").await;
 
         let restarted = LocalMachine::open(state.path(), run.path()).unwrap();
