@@ -24,6 +24,30 @@ fn container_id(cluster: &Cluster, task: &str) -> String {
 
 #[test]
 #[ignore = "needs root"]
+fn volume_that_has_moved_survives_a_revert_of_the_only_manager() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.ctl("m1", &["node", "update", "--availability", "pause", "w1"]).ok();
+    cluster.create_idle("db", "--mount type=volume,src=data,dst=/data");
+    cluster.wait_container("db", "m1");
+    cluster.ctl("m1", &["node", "update", "--availability", "active", "w1"]).ok();
+    cluster.lab_command("snapshot", &["m1"]).ok();
+
+    // The snapshot pauses the manager, which can end the session of the worker.
+    wait_for_output(&cluster, "m1", "swarmctl volume move data w1 && echo success", "success");
+    cluster.wait_container("db", "w1");
+    wait_for_output(&cluster, "m1", "swarmctl exec db sh -c 'echo latest | tee /data/f'", "latest");
+
+    cluster.lab_command("fault", &["revert-disk", "m1"]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "node w1 reports a newer copy");
+
+    let listed = cluster.shell("m1", "swarmctl volume copies data | grep -w kept").ok();
+    let kept = listed.split_whitespace().next().unwrap();
+    cluster.ctl("m1", &["volume", "promote", "--yes", "data", kept]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl exec db cat /data/f", "latest");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     let cluster = Cluster::on_lan(1, 1);
     cluster.create_idle("db", &format!("{ON_WORKER} --mount type=volume,src=data,dst=/data"));

@@ -27,6 +27,11 @@ pub const VOLUME_UNAVAILABLE: Kind = Kind::new(
     Severity::Error,
     "The data of a volume is missing or on an unavailable node.",
 );
+const VOLUME_DIVERGED: Kind = Kind::new(
+    "volume-diverged",
+    Severity::Error,
+    "A node has a newer copy of a volume than the one in use.",
+);
 const VOLUME_MOVE_FAILED: Kind = Kind::new(
     "volume-move-failed",
     Severity::Error,
@@ -38,17 +43,18 @@ const VOLUME_BLOCKS_DRAIN: Kind = Kind::new(
     "A task keeps using a volume on a draining node.",
 );
 
-/// Reports volumes that are unavailable, have failed to move, or keep a node from draining.
+/// Reports volumes that are unavailable, have diverged, have failed to move, or block a drain.
 pub struct VolumePlacement;
 
 impl Check<View> for VolumePlacement {
     fn kinds(&self) -> &'static [Kind] {
-        &[VOLUME_UNAVAILABLE, VOLUME_MOVE_FAILED, VOLUME_BLOCKS_DRAIN]
+        &[VOLUME_UNAVAILABLE, VOLUME_DIVERGED, VOLUME_MOVE_FAILED, VOLUME_BLOCKS_DRAIN]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for volume in view.all::<Volume>() {
             check_availability(view, volume, report);
+            check_divergence(view, volume, report);
 
             if let Some(operation) = failed_move(volume, now)
                 && needs_move(view, volume)
@@ -89,6 +95,25 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
         format!("{alternative}run 'swarmctl volume restore {name}'")
     };
     report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
+}
+
+/// Reports a copy from a move or restore that the managers have forgotten.
+fn check_divergence(view: &View, volume: &Volume, report: &mut Report) {
+    let kept = volume.retained.iter().filter(|copy| copy.is_kept && !copy.expired);
+    let mut newer = kept.filter(|copy| copy.generation > volume.generation);
+    let Some(node) = newer.find_map(|copy| view.get::<Node>(copy.node_id())) else { return };
+
+    let name = volume.name();
+    let cause = format!(
+        "node {} reports a newer copy than the current one, as after a revert of the managers to \
+         an older disk",
+        node.trusted_name()
+    );
+    let remedy = format!(
+        "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume promote {name} \
+         COPY' to use it or 'swarmctl volume discard {name} COPY' to delete it"
+    );
+    report.add(&VOLUME_DIVERGED, Object::of(volume), cause, remedy);
 }
 
 fn check_drain(view: &View, volume: &Volume, report: &mut Report) {

@@ -114,10 +114,14 @@ impl Check<View> for StandbyCopies {
             }
 
             // The latest copy identifies the failover, so that each one is notified.
-            let mut kept = volume.retained.iter().filter(|copy| copy.is_kept && !copy.expired);
+            let earlier =
+                volume.retained.iter().filter(|copy| copy.generation <= volume.generation);
+            let mut kept = earlier.filter(|copy| copy.is_kept && !copy.expired);
             if let Some(copy) = kept.rfind(|copy| view.get::<Node>(copy.node_id()).is_some()) {
                 let host = view.get::<Node>(copy.node_id()).map_or("", Node::hostname);
-                let cause = format!("node {host} has the copy from before a failover");
+                let cause = format!(
+                    "node {host} has a copy with writes that a failover or revert has lost"
+                );
                 let remedy = format!(
                     "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume \
                      discard {name} COPY' once its last writes are not needed"

@@ -21,6 +21,8 @@ const MAX_RETAINED_COPIES: usize = 64;
 /// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size
 /// of the object.
 const MAX_UNEXPIRED_COPIES: usize = 2 * MAX_RETAINED_COPIES;
+/// Number of kept copies on a node above which its reports add no more.
+const MAX_KEPT_COPIES_PER_NODE: usize = 8;
 /// Maximum number of entries in `Volume.conflicts`.
 const MAX_CONFLICTS: usize = 16;
 /// Maximum number of generations by which a reported copy may be ahead of the managers. Without a
@@ -51,6 +53,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     if volume.awaits_inventories {
         volume.awaits_inventories = pass.all_nodes().any(Node::delays_volumes);
     }
+    keep_unrecorded_copies(&mut volume, &reported, pass.now);
     retain_outdated_copies(&mut volume, &reported, pass.now);
     if volume.pending_delete || !volume.is_in_doubt() {
         retire_sealed_copies(pass, &mut volume, &sealed);
@@ -81,7 +84,13 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
     let plausible = volume.generation..=max_plausible_generation(volume);
     let candidates = reported.iter().filter(|(node_id, generation)| {
         let is_lost_copy = volume.node_id() == Some(node_id) && *generation == volume.generation;
-        plausible.contains(generation) && !is_lost_copy && may_own(pass, volume, node_id)
+        // The node may have retired a kept copy since its report. Only a promotion reactivates it.
+        let is_kept = kept_generations(volume, node_id).any(|kept| kept == *generation);
+
+        plausible.contains(generation)
+            && !is_lost_copy
+            && !is_kept
+            && may_own(pass, volume, node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;
@@ -214,6 +223,38 @@ fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &Id<Node>) -> bool {
     specs.all(|spec| meets_constraints(node, spec))
 }
 
+fn kept_generations(volume: &Volume, node_id: &Id<Node>) -> impl Iterator<Item = u64> {
+    let kept = volume.retained.iter().filter(move |copy| copy.is_kept && copy.node_id() == node_id);
+    kept.map(|copy| copy.generation)
+}
+
+/// Keeps the copies whose generations the managers have not allocated, until a user decides.
+///
+/// Suppose that a volume moves from the only manager to a worker, and the manager is then reverted
+/// to an earlier disk. The worker has the latest data, which would count as outdated after the next
+/// moves, and expire. The tasks are not stopped, because any worker can report such a copy.
+fn keep_unrecorded_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
+    if volume.pending_delete {
+        return;
+    }
+
+    let last_allocated = volume.last_generation.max(volume.generation);
+    let unrecorded = last_allocated.saturating_add(1)..=max_plausible_generation(volume);
+
+    for &(node_id, generation) in reported {
+        // The owner reports its current copy as missing instead, and the newer one is adopted.
+        if unrecorded.contains(&generation)
+            && volume.node_id() != Some(node_id)
+            && kept_generations(volume, node_id).count() < MAX_KEPT_COPIES_PER_NODE
+            && volume.retained.len() < MAX_UNEXPIRED_COPIES
+        {
+            let copy = RetainedCopy::new(node_id.into(), generation, now);
+            volume.retained.push(RetainedCopy { is_kept: true, ..copy });
+            volume.last_generation = volume.last_generation.max(generation);
+        }
+    }
+}
+
 /// Records reported copies of earlier generations, so that their nodes stop offering them to
 /// containers.
 fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
@@ -258,7 +299,7 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 
     for copy in &mut volume.retained {
         let is_ancestor = copy.node_id == volume.node_id && copy.generation >= oldest;
-        if is_ancestor {
+        if is_ancestor && !copy.is_kept {
             copy.expired = true;
         }
     }

@@ -246,8 +246,28 @@ fn worker_cannot_stop_the_task_by_reporting_a_copy() {
         }
 
         let retained = world.volume("data").retained;
-        assert!(retained.len() == 2 && retained.iter().all(|c| c.node_id == "c" && !c.expired));
+        let copies: Vec<_> = retained.iter().map(|c| (c.node_id.as_str(), c.expired)).collect();
+        assert_eq!(copies, [("c", false), ("b", false), ("c", false)]);
     }
+}
+
+#[test]
+fn copy_that_reverted_managers_have_forgotten_outlasts_moves() {
+    let mut world = world_with_db(|_| {});
+    world.report_volume("b", copy_of(&world.volume("data"), 2));
+    world.converge();
+
+    for node in ["b", "c", "a"] {
+        world.start_operation("data", Kind::Move, node);
+        world.converge();
+    }
+    world.advance_secs(2 * DAY_SECS);
+
+    let volume = world.volume("data");
+    let unexpired = volume.retained.iter().filter(|copy| !copy.expired);
+    let copies: Vec<_> = unexpired.map(|copy| (copy.node_id.as_str(), copy.generation)).collect();
+    assert_eq!(copies, [("b", 2)]);
+    assert_eq!(volume.generation, 5, "the generation of the copy should have been skipped");
 }
 
 #[test]
