@@ -22,28 +22,47 @@ fn container_id(cluster: &Cluster, task: &str) -> String {
     cluster.ctl("m1", &["exec", task, "hostname"]).ok()
 }
 
+/// The volume `first` moves from the manager, whose old copy returns with the revert. `second` moves
+/// between workers, so the manager expects a copy and a task that no longer exist.
 #[test]
 #[ignore = "needs root"]
-fn volume_that_has_moved_survives_a_revert_of_the_only_manager() {
-    let cluster = Cluster::with_busybox(1, 1);
-    cluster.ctl("m1", &["node", "update", "--availability", "pause", "w1"]).ok();
-    cluster.create_idle("db", "--mount type=volume,src=data,dst=/data");
-    cluster.wait_container("db", "m1");
-    cluster.ctl("m1", &["node", "update", "--availability", "active", "w1"]).ok();
+fn volumes_that_have_moved_survive_a_revert_of_the_only_manager() {
+    let cluster = Cluster::with_busybox(1, 2);
+    let set_availability =
+        |node, value| cluster.ctl("m1", &["node", "update", "--availability", value, node]).ok();
+
+    set_availability("w1", "pause");
+    set_availability("w2", "pause");
+    cluster.create_idle("first", "--mount src=first,dst=/data");
+    cluster.wait_container("first", "m1");
+
+    set_availability("w1", "active");
+    cluster.create_idle("second", &format!("{ON_WORKER} --mount src=second,dst=/data"));
+    cluster.wait_container("second", "w1");
+    set_availability("w2", "active");
     cluster.lab_command("snapshot", &["m1"]).ok();
 
-    // The snapshot pauses the manager, which can end the session of the worker.
-    wait_for_output(&cluster, "m1", "swarmctl volume move data w1 && echo success", "success");
-    cluster.wait_container("db", "w1");
-    wait_for_output(&cluster, "m1", "swarmctl exec db sh -c 'echo latest | tee /data/f'", "latest");
+    for name in ["first", "second"] {
+        // The snapshot pauses the manager, which can end the sessions of the workers.
+        let relocate = format!("swarmctl volume move {name} w2 && echo success");
+        wait_for_output(&cluster, "m1", &relocate, "success");
+        cluster.wait_container(name, "w2");
+
+        let write = format!("swarmctl exec {name} sh -c 'echo written | tee /data/file'");
+        wait_for_output(&cluster, "m1", &write, "written");
+    }
 
     cluster.lab_command("fault", &["revert-disk", "m1"]).ok();
-    wait_for_output(&cluster, "m1", "swarmctl doctor", "node w1 reports a newer copy");
+    wait_for_output(&cluster, "m1", "swarmctl exec second cat /data/file", "written");
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "node w2 reports a newer copy");
 
-    let listed = cluster.shell("m1", "swarmctl volume copies data | grep -w kept").ok();
+    let list_kept = "swarmctl volume copies first | grep -w kept";
+    let listed = cluster.shell("m1", list_kept).ok();
     let kept = listed.split_whitespace().next().unwrap();
-    cluster.ctl("m1", &["volume", "promote", "--yes", "data", kept]).ok();
-    wait_for_output(&cluster, "m1", "swarmctl exec db cat /data/f", "latest");
+    cluster.ctl("m1", &["volume", "promote", "--yes", "first", kept]).ok();
+
+    wait_for_output(&cluster, "m1", "swarmctl exec first cat /data/file", "written");
+    wait_for_output(&cluster, "m1", list_kept, " m1 ");
 }
 
 #[test]

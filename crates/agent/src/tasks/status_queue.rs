@@ -153,6 +153,20 @@ impl StatusQueue {
         self.shared.status_available.notify_one();
     }
 
+    /// Queues the status of a started task again if it is ahead of the one in `assigned`. Managers
+    /// that were reverted or recovered have forgotten statuses that they had accepted.
+    pub fn resend_if_ahead(&self, assigned: &Task) {
+        // The lock keeps this status from overtaking a newer one.
+        let mut pending = self.shared.pending.lock();
+        let Some(local) = self.shared.tasks.lock().get(assigned.id()).cloned() else { return };
+        if local.state() < TaskState::Running || local.state() <= assigned.state() {
+            return;
+        }
+
+        pending.insert(local.id().to_owned(), local.status.clone().unwrap_or_default());
+        self.shared.status_available.notify_one();
+    }
+
     /// Removes a task that no longer exists on this node.
     pub fn remove(&self, task_id: &Id<Task>) {
         self.shared.store.remove(task_id);

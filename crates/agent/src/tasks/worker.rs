@@ -66,9 +66,16 @@ impl Worker {
     /// Applies assignments until canceled, then waits for the actors to exit. Containers keep
     /// running.
     pub async fn run(mut self, mut assignments: watch::Receiver<Option<Arc<Assignments>>>) {
+        let mut session_id = None;
+
         loop {
             // Stored tasks keep running unchanged until the first assignments arrive.
             if let Some(assignments) = assignments.borrow_and_update().clone() {
+                // Only the first assignments of a session have the managers' current statuses.
+                if assignments.session_id != session_id {
+                    session_id.clone_from(&assignments.session_id);
+                    self.resend_forgotten_statuses(&assignments);
+                }
                 self.sync(&assignments);
             }
             tokio::select! {
@@ -79,6 +86,12 @@ impl Worker {
         }
 
         while self.actors.join_next().await.is_some() {}
+    }
+
+    fn resend_forgotten_statuses(&self, assignments: &Assignments) {
+        for task in assignments.tasks.values() {
+            self.status_queue.resend_if_ahead(task);
+        }
     }
 
     /// Starts, updates and removes actors so that they match the assigned tasks.

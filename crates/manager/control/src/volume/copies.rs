@@ -189,6 +189,13 @@ fn promote_in(
 
     operation::ensure_idle(&mut volume, now)?;
     volume.retire_all_copies(now);
+    if chosen.role() == Role::Kept && source.generation > volume.generation {
+        // The copies have diverged, so the replaced one has writes that the chosen one lacks.
+        for copy in &mut volume.retained {
+            copy.is_kept |= copy.generation == volume.generation;
+        }
+    }
+
     keep_until_renamed(&mut volume, &source, now);
     if let Some(removed) = view.get_including_deleted::<Volume>(Id::new(&source.volume_id))
         && removed.pending_delete

@@ -110,8 +110,8 @@ fn check_divergence(view: &View, volume: &Volume, report: &mut Report) {
         node.trusted_name()
     );
     let remedy = format!(
-        "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume promote {name} \
-         COPY' to use it or 'swarmctl volume discard {name} COPY' to delete it"
+        "if the managers were reverted, choose from 'swarmctl volume copies {name}' with 'volume \
+         promote' or 'volume discard'; if not, the node may be compromised, so do not use its copy"
     );
     report.add(&VOLUME_DIVERGED, Object::of(volume), cause, remedy);
 }

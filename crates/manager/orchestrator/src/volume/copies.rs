@@ -93,7 +93,7 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
             && may_own(pass, volume, node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
-        return;
+        return promote_newer_kept_copy(pass, volume);
     };
 
     if pass.owner_of(volume).is_some() {
@@ -110,6 +110,29 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<N
     if volume.recovered_generation != 0 {
         volume.recovered_generation = generation;
     }
+}
+
+/// Replaces a lost current copy with a newer one that was reported, and kept, before the loss was.
+fn promote_newer_kept_copy(pass: &Pass<'_>, volume: &mut Volume) {
+    let newer = volume.retained.iter().filter(|copy| {
+        copy.is_kept
+            && !copy.expired
+            && copy.generation > volume.generation
+            && may_own(pass, volume, copy.node_id())
+    });
+    let Some(kept) = newer.max_by_key(|copy| copy.generation).cloned() else { return };
+
+    volume.retire_standby(pass.now);
+    volume.retire_current_copy(pass.now);
+
+    set_owner(pass, volume, kept.node_id());
+    volume.generation = volume.allocate_generation();
+    volume.set_condition(VolumeCondition::New);
+    volume.promoted_from = Some(CopyRef {
+        node_id: kept.node_id,
+        volume_id: volume.id.clone(),
+        generation: kept.generation,
+    });
 }
 
 fn max_plausible_generation(volume: &Volume) -> u64 {

@@ -252,6 +252,20 @@ fn worker_cannot_stop_the_task_by_reporting_a_copy() {
 }
 
 #[test]
+fn kept_copy_replaces_one_that_is_reported_missing_later() {
+    let mut world = world_with_db(|_| {});
+    world.report_volume("c", copy_of(&world.volume("data"), 2));
+    world.converge();
+
+    world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Missing));
+    world.converge();
+
+    let volume = world.volume("data");
+    assert_eq!(volume.node_id, "c");
+    assert_eq!(volume.promoted_from.map(|source| source.generation), Some(2));
+}
+
+#[test]
 fn copy_that_reverted_managers_have_forgotten_outlasts_moves() {
     let mut world = world_with_db(|_| {});
     world.report_volume("b", copy_of(&world.volume("data"), 2));
