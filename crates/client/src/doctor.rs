@@ -21,6 +21,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The code of a task that does not listen, and those of the probes that fail because of it.
 const PORT_CLOSED: &str = "port-closed";
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
+/// The code with which a node blames a peer that does not answer it.
+const PATH_DOWN: &str = "path-down";
 /// The codes of problems that the watched status of a service shows sooner.
 const IN_STATUS: [&str; 2] = ["service-degraded", "update-paused"];
 const NOT_A_MANAGER: &str = "service replica counts and other cluster state: requires a manager";
@@ -137,7 +139,8 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
     let mut problems = std::mem::take(&mut report.problems);
     for mut problem in listed {
         if !problem.node_id.is_empty() {
-            if responded.contains(problem.node_id.as_str()) {
+            // A node that is being cut off can blame its peers in its last heartbeat.
+            if responded.contains(problem.node_id.as_str()) || problem.code == PATH_DOWN {
                 continue;
             }
             problem.cause = format!("{} (reported by node {})", problem.cause, problem.node_id);
@@ -200,6 +203,18 @@ mod tests {
     use swarm_rpc::NodeDiagnosis;
 
     use super::*;
+
+    #[test]
+    fn unreachable_node_does_not_blame_its_peers() {
+        let of_w1 =
+            |code: &str| Problem { node_id: "w1".into(), code: code.into(), ..Problem::default() };
+        let mut report = DiagnoseResponse::default();
+
+        merge(&mut report, vec![of_w1(PATH_DOWN), of_w1("disk-full")]);
+
+        let codes: Vec<_> = report.problems.into_iter().map(|problem| problem.code).collect();
+        assert_eq!(codes, ["disk-full"]);
+    }
 
     #[test]
     fn each_node_is_described_once_by_its_newest_source() {
