@@ -12,7 +12,7 @@ use swarm_raft_store::Transaction;
 use super::DEFAULT_CERT_VALIDITY;
 use crate::hostname;
 
-/// A removed node stays revoked until its certificate has certainly expired, plus this margin for
+/// A removed worker stays revoked until its certificate has certainly expired, plus this margin for
 /// clock skew.
 const REVOCATION_MARGIN: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of revocations of canceled joins. Otherwise a stolen join token could grow the
@@ -28,7 +28,10 @@ pub fn revoke_certificate(
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
     let configured_validity = cluster.spec.as_ref().and_then(|spec| spec.node_cert_expiry.as_ref());
     let validity = to_std_or(configured_validity, DEFAULT_CERT_VALIDITY);
-    let revoked_until = timestamp(now + validity + REVOCATION_MARGIN);
+
+    // Raft accepts managers that are not in the store yet, so only this entry rejects a former one.
+    // It must not end early because of a wrong clock, or a validity that was longer before.
+    let revoked_until = (!node.was_manager).then(|| timestamp(now + validity + REVOCATION_MARGIN));
 
     // An entry also reserves its hostnames, so it remains for as long as a constraint selects one.
     // Otherwise any worker could then rename itself, and receive the tasks that are pinned to it.
@@ -42,7 +45,7 @@ pub fn revoke_certificate(
 
     cluster.removed_nodes.push(RemovedNode {
         node_id: node.id.clone(),
-        revoked_until: Some(revoked_until),
+        revoked_until,
         hostname: node.hostname().to_owned(),
         join_hostname: node.join_hostname.clone(),
     });

@@ -406,3 +406,24 @@ async fn hostname_of_removed_node_stays_reserved_while_a_constraint_selects_it()
 
     assert_eq!(["db1", "web1", "web2"].map(is_claimable), [false, true, false]);
 }
+
+#[tokio::test]
+async fn former_manager_stays_revoked_when_the_clock_is_ahead() {
+    const DECADE: Duration = Duration::from_secs(3650 * 24 * 3600);
+    let swarm = swarm().await;
+    let node = |id: &str| new_node(Id::new(id), id, NodeSpec::default());
+
+    let removals = swarm.store.transact(UnixTime::EPOCH, |tx| {
+        let mut manager = node("m2");
+        manager.was_manager = true;
+
+        revoke_certificate(tx, &manager, SystemTime::UNIX_EPOCH)?;
+        revoke_certificate(tx, &node("w1"), SystemTime::UNIX_EPOCH)?;
+        revoke_certificate(tx, &node("w2"), SystemTime::UNIX_EPOCH + DECADE)
+    });
+    removals.await.unwrap();
+
+    let view = swarm.store.view();
+    let is_revoked = |id: &str| swarm_access::authorize::is_removed(&view, Id::new(id));
+    assert_eq!(["m2", "w1"].map(is_revoked), [true, false]);
+}
