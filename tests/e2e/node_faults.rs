@@ -63,6 +63,12 @@ fn volumes_that_have_moved_survive_a_revert_of_the_only_manager() {
 
     wait_for_output(&cluster, "m1", "swarmctl exec first cat /data/file", "written");
     wait_for_output(&cluster, "m1", list_kept, " m1 ");
+
+    let diagnosis = wait_for_output(&cluster, "m1", "swarmctl doctor", "the managers have lost");
+    let remedy = diagnosis.split('\'').find(|quoted| quoted.contains("--label-rm")).unwrap();
+    cluster.shell("m1", &remedy.replace('\n', " ")).ok();
+    let count = "echo reverts=$(swarmctl doctor | grep -c 'the managers have lost')";
+    wait_for_output(&cluster, "m1", count, "reverts=0");
 }
 
 #[test]

@@ -177,7 +177,6 @@ impl Agent {
             session: session.clone(),
             disk_pressure: config.disk_pressure.clone(),
             status_queue: status_queue.clone(),
-            machine: machine.clone(),
             checks: doctor::checks(),
             host_checks: config.host_checks.clone(),
         };
@@ -230,9 +229,9 @@ impl Agent {
         let prefetches = cancel.child_token().run_until_cancelled_owned(prefetches);
         actors.spawn("image prefetch", prefetches.map(drop));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
-        let versions = machine.clone().store_cluster_version();
+        let versions = machine.clone().store_seen_version();
         let versions = cancel.child_token().run_until_cancelled_owned(versions);
-        actors.spawn("cluster version", versions.map(drop));
+        actors.spawn("seen version", versions.map(drop));
         let stamps = machine.clone().advance_stamp(session.clone(), status_queue.clone());
         actors
             .spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));

@@ -39,7 +39,6 @@ use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::http_proxy::HttpProxy;
-use crate::machine::LocalMachine;
 use crate::networks::Networks;
 use crate::session_state::SessionState;
 use crate::tasks::status_queue::StatusQueue;
@@ -78,7 +77,6 @@ pub struct Doctor {
     pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) disk_pressure: watch::Receiver<DiskPressure>,
     pub(crate) status_queue: StatusQueue,
-    pub(crate) machine: Arc<LocalMachine>,
     pub(crate) checks: Checks<Self>,
     pub(crate) host_checks: HostChecks,
 }

@@ -15,18 +15,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use parking_lot::Mutex;
+use prost::Message;
 use swarm_api::{Machine, Task, TaskState};
+use swarm_rpc::StateVersion;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
 
 use crate::session_state::SessionState;
 use crate::tasks::status_queue::StatusQueue;
 
 const BOOT_ID_FILE: &str = "boot-id";
 const STAMP_FILE: &str = "disk-stamp";
-const VERSION_FILE: &str = "cluster-version";
+const VERSION_FILE: &str = "seen-version";
 /// File that exists once the managers have rejected this machine. It contains their reason.
 const CLONE_FILE: &str = "clone";
 
@@ -36,14 +36,6 @@ const STAMP_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum interval between writes of the version of the cluster state.
 const VERSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A decrease of the version of the cluster state.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ClusterRevert {
-    pub(crate) from: u64,
-    pub(crate) to: u64,
-    pub(crate) seen_at: Instant,
-}
-
 /// The machine's identity.
 #[derive(Debug)]
 pub struct LocalMachine {
@@ -52,23 +44,20 @@ pub struct LocalMachine {
     /// The last stamp that is known to be durable.
     stamp: watch::Sender<u64>,
     is_clone: AtomicBool,
-    /// The version of the cluster state that a leader has last reported, or 0.
-    cluster_version: watch::Sender<u64>,
-    cluster_revert: Mutex<Option<ClusterRevert>>,
+    /// The version of the cluster state that a leader has last reported.
+    seen_version: watch::Sender<Option<StateVersion>>,
 }
 
 impl LocalMachine {
     /// Loads the identity. Fails if the boot ID cannot be created. Performs blocking I/O.
     pub(crate) fn open(state_dir: &Path, run_dir: &Path) -> io::Result<Self> {
-        let read =
-            |name: &str| fs::read(state_dir.join(name)).ok().and_then(|bytes| decode(&bytes));
+        let read = |name: &str| fs::read(state_dir.join(name)).unwrap_or_default();
         Ok(Self {
             state_dir: state_dir.to_owned(),
             boot_id: load_boot_id(&run_dir.join(BOOT_ID_FILE))?,
-            stamp: watch::Sender::new(read(STAMP_FILE).unwrap_or(0)),
+            stamp: watch::Sender::new(decode_stamp(&read(STAMP_FILE)).unwrap_or(0)),
             is_clone: AtomicBool::new(state_dir.join(CLONE_FILE).exists()),
-            cluster_version: watch::Sender::new(read(VERSION_FILE).unwrap_or(0)),
-            cluster_revert: Mutex::new(None),
+            seen_version: watch::Sender::new(decode_version(&read(VERSION_FILE))),
         })
     }
 
@@ -135,44 +124,35 @@ impl LocalMachine {
         }
     }
 
-    /// Records the version of the cluster state in the response to a heartbeat. A session begins with
-    /// a confirmation of leadership, so even that of a new leader is never lower than an earlier one.
-    pub(crate) fn record_cluster_version(&self, version: u64) {
-        let previous = *self.cluster_version.borrow();
-        if version == 0 || version == previous {
-            return;
-        }
-
-        self.cluster_version.send_replace(version);
-        if version < previous {
-            tracing::warn!(previous, version, "the cluster has returned to an earlier state");
-            let revert = ClusterRevert { from: previous, to: version, seen_at: Instant::now() };
-            *self.cluster_revert.lock() = Some(revert);
-        }
+    /// Records the version of the cluster state in the response to a heartbeat.
+    pub(crate) fn record_seen_version(&self, version: StateVersion) {
+        self.seen_version.send_if_modified(|seen| seen.replace(version) != Some(version));
     }
 
-    /// Returns the last revert of the cluster state that this daemon has seen.
-    pub(crate) fn cluster_revert(&self) -> Option<ClusterRevert> {
-        *self.cluster_revert.lock()
+    pub(crate) fn seen_version(&self) -> Option<StateVersion> {
+        *self.seen_version.borrow()
     }
 
     /// Stores the version of the cluster state after it has changed. Runs until dropped.
-    pub(crate) async fn store_cluster_version(self: Arc<Self>) {
-        let mut versions = self.cluster_version.subscribe();
-        while versions.changed().await.is_ok() {
-            tokio::time::sleep(VERSION_INTERVAL).await;
+    pub(crate) async fn store_seen_version(self: Arc<Self>) {
+        let mut versions = self.seen_version.subscribe();
+        versions.mark_changed();
 
-            let version = *versions.borrow_and_update();
-            if let Err(error) = self.write(VERSION_FILE, encode(version)).await {
+        while versions.changed().await.is_ok() {
+            let Some(version) = *versions.borrow_and_update() else { continue };
+            let content = append_checksum(&version.encode_to_vec());
+            if let Err(error) = self.write(VERSION_FILE, content).await {
                 tracing::debug!(%error, "failed to store the version of the cluster state");
             }
+
+            tokio::time::sleep(VERSION_INTERVAL).await;
         }
     }
 
     async fn write_next_stamp(&self, minimum: u64) -> io::Result<()> {
         let next = self.stamp().saturating_add(1).max(minimum);
 
-        self.write(STAMP_FILE, encode(next)).await?;
+        self.write(STAMP_FILE, append_checksum(&next.to_le_bytes())).await?;
         self.stamp.send_replace(next);
         Ok(())
     }
@@ -216,16 +196,23 @@ fn load_boot_id(path: &Path) -> io::Result<String> {
     Ok(id)
 }
 
-/// Appends a checksum, so that damage is not mistaken for an older stamp.
-fn encode(stamp: u64) -> Vec<u8> {
-    let mut bytes = stamp.to_le_bytes().to_vec();
-    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-    bytes
+/// Appends a checksum, so that damage is not mistaken for a value from another time.
+fn append_checksum(content: &[u8]) -> Vec<u8> {
+    [content, &crc32fast::hash(content).to_le_bytes()].concat()
 }
 
-fn decode(bytes: &[u8]) -> Option<u64> {
-    let stamp = u64::from_le_bytes(*bytes.first_chunk()?);
-    (encode(stamp) == bytes).then_some(stamp)
+/// Returns the content without its checksum, or `None` if it is damaged.
+fn strip_checksum(bytes: &[u8]) -> Option<&[u8]> {
+    let (content, checksum) = bytes.split_last_chunk()?;
+    (crc32fast::hash(content) == u32::from_le_bytes(*checksum)).then_some(content)
+}
+
+fn decode_stamp(bytes: &[u8]) -> Option<u64> {
+    strip_checksum(bytes)?.try_into().ok().map(u64::from_le_bytes)
+}
+
+fn decode_version(bytes: &[u8]) -> Option<StateVersion> {
+    StateVersion::decode(strip_checksum(bytes)?).ok()
 }
 
 #[cfg(test)]
@@ -294,27 +281,26 @@ mod tests {
         assert!(!may_have_written(&stopped, &stopped));
     }
 
-    #[test]
-    fn lower_cluster_version_than_before_a_reboot_is_a_revert() {
+    #[tokio::test(start_paused = true)]
+    async fn seen_version_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(VERSION_FILE), encode(50)).unwrap();
-        let machine = LocalMachine::open(dir.path(), dir.path()).unwrap();
+        let open = || Arc::new(LocalMachine::open(dir.path(), dir.path()).unwrap());
+        let machine = open();
+        assert_eq!(machine.seen_version(), None);
 
-        for version in [0, 50] {
-            machine.record_cluster_version(version);
-            assert!(machine.cluster_revert().is_none());
-        }
-        machine.record_cluster_version(40);
-        machine.record_cluster_version(41);
-        assert_eq!(machine.cluster_revert().map(|revert| (revert.from, revert.to)), Some((50, 40)));
+        let version = StateVersion { index: 50, term_start: 10, recovery_id: 7 };
+        machine.record_seen_version(version);
+        tokio::time::timeout(VERSION_INTERVAL, machine.store_seen_version()).await.unwrap_err();
+
+        assert_eq!(open().seen_version(), Some(version));
     }
 
     #[test]
     fn damaged_stamp_is_unknown() {
-        let mut bytes = encode(7);
-        assert_eq!(decode(&bytes), Some(7));
-        assert_eq!(decode(&bytes[..9]), None);
+        let mut bytes = append_checksum(&7_u64.to_le_bytes());
+        assert_eq!(decode_stamp(&bytes), Some(7));
+        assert_eq!(decode_stamp(&bytes[..9]), None);
         bytes[0] = 6;
-        assert_eq!(decode(&bytes), None);
+        assert_eq!(decode_stamp(&bytes), None);
     }
 }

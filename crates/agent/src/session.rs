@@ -211,6 +211,7 @@ async fn run_session(
         description: Some(description),
         machine: Some(config.machine.describe()),
         is_clone: config.machine.is_clone(),
+        seen_version: config.machine.seen_version(),
     };
     let mut messages = with_timeout(CALL_TIMEOUT, client.session(request)).await?.into_inner();
     let first = with_timeout(CALL_TIMEOUT, next_message(&mut messages)).await?;
@@ -382,7 +383,9 @@ async fn send_heartbeats(
             repeat_at = Some(Instant::now() + REPEAT_DELAY);
         }
 
-        config.machine.record_cluster_version(response.state_version);
+        if let Some(version) = response.version {
+            config.machine.record_seen_version(version);
+        }
         if let Some(lease) = &response.lease {
             config.lease_expiry.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
         }

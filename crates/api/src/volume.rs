@@ -26,8 +26,16 @@ pub const MAINTENANCE_LABEL: &str = "swarm.maintenance";
 /// Label that `--force-new-cluster` sets on its node. Managed volumes wait until an admin sets it
 /// to `false`, which Docker clients can do too. The manager then removes it.
 pub const UNCONFIRMED_RECOVERY_LABEL: &str = "swarm.unconfirmed-recovery";
+/// Label that the leader sets on a manager if a node has seen changes that the managers have lost.
+/// Its value is the name of that node. Outdated copies do not expire until an admin removes it.
+pub const CLUSTER_REVERTED_LABEL: &str = "swarm.cluster-reverted";
 
 impl Node {
+    /// Returns the value of [`CLUSTER_REVERTED_LABEL`].
+    pub fn revert_witness(&self) -> Option<&str> {
+        self.labels()?.get(CLUSTER_REVERTED_LABEL).map(String::as_str)
+    }
+
     /// Returns whether the node is drained, but keeps its managed volumes.
     pub fn is_in_maintenance(&self) -> bool {
         self.availability() == NodeAvailability::Drain

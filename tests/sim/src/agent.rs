@@ -25,7 +25,7 @@ use swarm_rpc::assignments_message::Type;
 use swarm_rpc::dispatcher_server::Dispatcher as _;
 use swarm_rpc::{
     AssignmentsMessage, AssignmentsRequest, ErrorReason, HeartbeatRequest, NetworksAppliedRequest,
-    SessionRequest, UpdateTaskStatusRequest,
+    SessionRequest, StateVersion, UpdateTaskStatusRequest,
 };
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +79,7 @@ pub struct Agent {
     old_reports: VecDeque<TaskStatusUpdate>,
     certificate: NodeCertificate,
     machine: Machine,
+    seen_version: Option<StateVersion>,
 }
 
 impl Agent {
@@ -91,6 +92,7 @@ impl Agent {
             old_reports: VecDeque::new(),
             certificate: NodeCertificate::default(),
             machine: Machine { boot_id: "original".into(), disk_stamp: 1 },
+            seen_version: None,
         }
     }
 
@@ -144,6 +146,7 @@ impl Agent {
         let registration = SessionRequest {
             description: self.description(),
             machine: Some(self.machine.clone()),
+            seen_version: self.seen_version,
             ..SessionRequest::default()
         };
         let session = dispatcher.session(self.request(registration)).await?;
@@ -151,6 +154,7 @@ impl Agent {
         let first_message = session.next().await.ok_or_else(session_closed)??;
         let session_id = first_message.session_id.clone();
         self.certificate.apply(first_message);
+        self.check_no_revert();
 
         let request = self
             .request(AssignmentsRequest { session_id: session_id.clone(), ..Default::default() });
@@ -171,6 +175,14 @@ impl Agent {
                 }
                 () = tokio::time::sleep(TICK_INTERVAL) => self.tick(dispatcher, &session_id).await?,
             }
+        }
+    }
+
+    /// No scenario reverts all managers, so no node may count as a witness of that.
+    fn check_no_revert(&self) {
+        let Some(view) = self.latest_view() else { return };
+        if let Some(witness) = view.all::<Node>().find_map(Node::revert_witness) {
+            self.world.report_violation(format!("{witness} has seen a lost state"));
         }
     }
 
@@ -208,7 +220,9 @@ impl Agent {
             http_traffic: self.http_traffic(),
             ..Default::default()
         };
-        dispatcher.heartbeat(self.request(heartbeat)).await?;
+        let response = dispatcher.heartbeat(self.request(heartbeat)).await?.into_inner();
+        self.seen_version = response.version.or(self.seen_version);
+
         if self.world.faults_enabled() && self.world.chance(0.02) {
             self.boot_clone(dispatcher);
         }

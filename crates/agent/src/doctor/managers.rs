@@ -13,14 +13,7 @@ use crate::tasks::status_queue::DeliveryProblems;
 
 /// Duration after which failing status reports are flagged. Longer than a leader election.
 const STATUS_FAILURE_THRESHOLD: Duration = Duration::from_secs(15);
-/// Time for which a revert of the cluster state is reported.
-const REVERT_NOTICE: Duration = Duration::from_secs(3600);
 
-const CLUSTER_REVERTED: Kind = Kind::new(
-    "cluster-reverted",
-    Severity::Note,
-    "Within the last hour, the managers had an earlier state than a node has seen.",
-);
 const MANAGERS_UNREACHABLE: Kind =
     Kind::new("managers-unreachable", Severity::Error, "A node has no session with a manager.");
 const TASK_STATUS_UNDELIVERED: Kind = Kind::new(
@@ -38,7 +31,7 @@ pub(super) struct ManagerSession;
 
 impl Check<Doctor> for ManagerSession {
     fn kinds(&self) -> &'static [Kind] {
-        &[CLUSTER_REVERTED, MANAGERS_UNREACHABLE, TASK_STATUS_UNDELIVERED, TASK_STATUS_REJECTED]
+        &[MANAGERS_UNREACHABLE, TASK_STATUS_UNDELIVERED, TASK_STATUS_REJECTED]
     }
 
     fn check(&self, node: &Doctor, now: UnixTime, report: &mut Report) {
@@ -49,18 +42,6 @@ impl Check<Doctor> for ManagerSession {
         } else if node.session.borrow().connection.is_none() {
             let identity = node.credentials.identity();
             report_no_session(identity.not_before..identity.not_after, now.into(), report);
-        }
-
-        let revert = node.machine.cluster_revert();
-        if let Some(revert) = revert.filter(|revert| revert.seen_at.elapsed() < REVERT_NOTICE) {
-            let cause = format!(
-                "the cluster state has returned from version {} to {}: the managers were reverted \
-                 or recovered",
-                revert.from, revert.to
-            );
-            let remedy = "repeat the changes since their snapshot, and check the data of the \
-                          volumes on the reverted machines";
-            report.add(&CLUSTER_REVERTED, Object::only("managers"), cause, remedy);
         }
 
         let delivery = node.status_queue.problems();

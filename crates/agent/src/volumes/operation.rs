@@ -210,7 +210,7 @@ impl Operation {
     }
 
     pub async fn delete_new_copy(&self) -> Result<(), JobError> {
-        self.context.engine.volumes().delete_copy(&self.new_copy_id()).await.map_err(failure)
+        self.context.engine.volumes().delete_staged_copy(&self.new_copy_id()).await.map_err(failure)
     }
 
     /// Marks the new copy as complete.

@@ -67,6 +67,8 @@ pub enum Action {
     },
     /// Deletes a staged or retired copy.
     Delete(CopyId),
+    /// Deletes an incomplete copy, but not a retired one with the same generation.
+    DeleteStaged(CopyId),
 }
 
 impl Action {
@@ -81,7 +83,7 @@ impl Action {
             | Self::Restage { name, .. }
             | Self::Create { name, .. }
             | Self::LiftFence { name, .. } => Some(name),
-            Self::Delete(_) => None,
+            Self::Delete(_) | Self::DeleteStaged(_) => None,
         }
     }
 }
@@ -222,7 +224,7 @@ impl Planner<'_> {
         for (id, &is_sealed) in &copies.staged {
             let volume = self.volumes.get(volume_id_of(id));
             if !is_sealed && !volume.is_some_and(|volume| self.is_referenced(volume, id)) {
-                self.plan.actions.push(Action::Delete(id.clone()));
+                self.plan.actions.push(Action::DeleteStaged(id.clone()));
             }
         }
 

@@ -237,6 +237,10 @@ async fn apply(context: &Context, action: Action) -> Result<(), EngineError> {
             create_empty_copy(context, name, id, labels.clone()).await?;
             (id, "created")
         }
+        Action::DeleteStaged(id) => {
+            store.delete_staged_copy(id).await?;
+            (id, "deleted")
+        }
         Action::Delete(id) => {
             store.delete_copy(id).await?;
             (id, "deleted")

@@ -249,6 +249,13 @@ impl VolumeStore {
         .await
     }
 
+    /// Deletes only the staged copy. Reverted managers can reuse the generation of a retired one.
+    pub async fn delete_staged_copy(&self, id: &CopyId) -> Result<(), EngineError> {
+        let dir = self.copy_dir(id, STAGED)?;
+        self.modify(move |store| store.discard(&dir).map_err(EngineError::io("delete volume copy")))
+            .await
+    }
+
     /// Makes a sealed copy the volume `name`. Another volume of that name is renamed and keeps its
     /// data. The caller must hold the volume's lock.
     pub(crate) fn promote(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {

@@ -12,6 +12,7 @@ mod assignments;
 mod cache;
 mod certificates;
 mod challenges;
+mod cluster_revert;
 mod drain;
 mod endpoint;
 mod eviction;
@@ -141,6 +142,7 @@ struct Shared {
     leadership_lost: CancellationToken,
     sessions: Sessions,
     machines: machine::Machines,
+    sent_versions: cluster_revert::SentVersions,
     /// The nodes that were last rejected with new addresses, and so no longer use the stored ones.
     moved_nodes: Mutex<HashSet<IdBuf<Node>>>,
     /// One permit per running registration. Never closed.
@@ -178,6 +180,7 @@ impl Dispatcher {
 
         let shared = Shared {
             machines: machine::Machines::new(store.clone()),
+            sent_versions: cluster_revert::SentVersions::new(&store.view()),
             store,
             managers,
             usage: UsageRecords::default(),
@@ -356,9 +359,12 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         // slow registration, it needs time for another attempt.
         let grace = liveness::registration_timeout(&shared.store.view());
         let session = shared.sessions.open(&node_id, remote, &shared.leadership_lost, grace);
-        let registered =
-            register::register(shared, &session, description.as_ref(), admitted.as_ref()).await;
-        if let Err(error) = registered {
+        let registration = async {
+            register::register(shared, &session, description.as_ref(), admitted.as_ref()).await?;
+            cluster_revert::check(shared, &node_id, request.seen_version).await?;
+            Ok::<(), ApiError>(())
+        };
+        if let Err(error) = registration.await {
             shared.sessions.close(&session);
             return Err(error.into());
         }
@@ -425,7 +431,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             period: Some(to_proto(period)),
             lease: lease.map(to_proto),
             usage_period: Some(to_proto(usage::sample_interval(&view))),
-            state_version: view.version(),
+            version: self.shared.sent_versions.record(&session.node_id, &view),
         }))
     }
 

@@ -115,6 +115,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
 
         let view = shared.store.view();
         shared.machines.retain_members(&view);
+        shared.sent_versions.retain_members(&view);
 
         // Nodes that fail together reach their deadlines up to a period apart. During congestion,
         // they are further apart, and live nodes miss their deadlines too.

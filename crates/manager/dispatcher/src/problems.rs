@@ -10,7 +10,7 @@ use swarm_raft_store::View;
 use tokio::time::Instant;
 
 use crate::session::Session;
-use crate::{Dispatcher, wrong_clocks};
+use crate::{Dispatcher, cluster_revert, wrong_clocks};
 
 /// Stores the report in the node's session, replacing the previous one.
 pub(crate) fn record(session: &Session, report: &ProblemReport, now: UnixTime) {
@@ -24,6 +24,7 @@ impl Dispatcher {
         let now = self.shared.clock.now();
         let mut report = Report::default();
         wrong_clocks::report(view, &mut report);
+        cluster_revert::report(view, &mut report);
 
         for node in view.all::<Node>() {
             self.shared.machines.report_clone(node, &mut report);

@@ -14,6 +14,7 @@ use super::*;
 use crate::testing::*;
 
 mod assignment_set;
+mod cluster_reverts;
 mod draining;
 mod eviction;
 mod fan_out;

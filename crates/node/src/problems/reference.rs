@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use expect_test::expect_file;
 use swarm_agent::doctor::PEER_KINDS;
 use swarm_api::EventType;
-use swarm_problem::node::{NODE_CLONED, NODE_NOT_REPORTING};
+use swarm_problem::node::{CLUSTER_REVERTED, NODE_CLONED, NODE_NOT_REPORTING};
 use swarm_problem::{CHECK_FAILED, Depth, Kind};
 
 use crate::features::tests::TestManager;
@@ -27,7 +27,7 @@ probes, which only `doctor` and the web UI run.
 #[tokio::test]
 async fn page_lists_each_code_once() {
     let mut kinds = vec![(CHECK_FAILED, Depth::Checks), (NODE_NOT_REPORTING, Depth::Checks)];
-    kinds.push((NODE_CLONED, Depth::Checks));
+    kinds.extend([(NODE_CLONED, Depth::Checks), (CLUSTER_REVERTED, Depth::Checks)]);
     kinds.extend(PEER_KINDS.map(|kind| (kind, Depth::ChecksAndProbes)));
     kinds.extend(super::node_kinds());
     assert!(kinds.iter().all(|(kind, _)| kind.event.is_none()), "nodes cannot notify");

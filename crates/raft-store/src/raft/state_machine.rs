@@ -140,6 +140,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 }
                 EntryPayload::Normal(command) => self.apply_command(entry.log_id, command)?,
                 EntryPayload::Blank => {
+                    Arc::make_mut(&mut self.state).term_start = index;
                     self.advance_version(index);
                     Reply(Ok(()))
                 }

@@ -267,6 +267,8 @@ fn config_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &Id<Config>> {
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) version: u64,
+    /// See [`crate::View::term_start`].
+    pub(crate) term_start: u64,
     tables: [Table; KIND_COUNT],
     indexes: Indexes,
     /// Applied requests, indexed by ID for lookup and by version for eviction.

@@ -77,6 +77,12 @@ impl View {
         self.0.version
     }
 
+    /// Returns the log index of the blank entry with which the leader of the last applied entry
+    /// began its term. Snapshots do not store it, so it is 0 if that entry was part of one.
+    pub fn term_start(&self) -> u64 {
+        self.0.term_start
+    }
+
     /// Returns whether one view is a clone of the other.
     pub fn ptr_eq(&self, other: &View) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

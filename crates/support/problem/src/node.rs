@@ -29,6 +29,11 @@ pub const NODE_CLONED: Kind = Kind::new(
     Severity::Error,
     "A second machine uses the identity of a node, and is rejected.",
 );
+pub const CLUSTER_REVERTED: Kind = Kind::new(
+    "cluster-reverted",
+    Severity::Error,
+    "The managers have lost changes that a node has seen, and no admin has acknowledged that.",
+);
 pub const CLOCK_SKEW: Kind = Kind::new(
     "clock-skew",
     Severity::Warning,

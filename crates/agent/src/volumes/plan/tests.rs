@@ -112,7 +112,7 @@ fn lifts_fence_only_if_operation_ended_without_commit() {
 
 #[test]
 fn deletes_staging_only_if_it_cannot_be_committed() {
-    let (copies, delete) = (staged(2, false), [Action::Delete(id(2))]);
+    let (copies, delete) = (staged(2, false), [Action::DeleteStaged(id(2))]);
     assert_eq!(run(&[operating(present("other", 1), 2)], &copies).actions, []);
     assert_eq!(run(&[retaining(present("other", 3), 2, false)], &copies).actions, []);
     assert_eq!(run(&[operating(present("other", 1), 3)], &copies).actions, delete);

@@ -118,13 +118,14 @@ impl Check<View> for StandbyCopies {
                 volume.retained.iter().filter(|copy| copy.generation <= volume.generation);
             let mut kept = earlier.filter(|copy| copy.is_kept && !copy.expired);
             if let Some(copy) = kept.rfind(|copy| view.get::<Node>(copy.node_id()).is_some()) {
-                let host = view.get::<Node>(copy.node_id()).map_or("", Node::hostname);
+                let host = view.get::<Node>(copy.node_id()).map_or("", Node::trusted_name);
                 let cause = format!(
-                    "node {host} has a copy with writes that a failover or revert has lost"
+                    "node {host} has a copy that may have writes that a failover or revert has lost"
                 );
                 let remedy = format!(
                     "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume \
-                     discard {name} COPY' once its last writes are not needed"
+                     discard {name} COPY' once its last writes are not needed, or 'swarmctl volume \
+                     promote {name} COPY' to return to it if you trust that node"
                 );
                 report
                     .add(&VOLUME_FAILED_OVER, Object::of(volume), cause, remedy)

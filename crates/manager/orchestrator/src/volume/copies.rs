@@ -1,12 +1,14 @@
 //! Copies of a volume: adoption of a current copy that reappears on another node, detection of
 //! conflicts, and expiry of outdated copies. The terms are defined in [`crate::volume`].
 
+use std::time::Duration;
+
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     CopyRef, InventoryStatus, Node, RetainedCopy, Service, Volume, VolumeCondition,
-    VolumeOperationKind,
+    VolumeOperation, VolumeOperationKind, VolumePhase,
 };
 
 use super::binding::sharing_services;
@@ -16,6 +18,8 @@ use crate::orchestrate::clock_skew;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 
+/// Generation that a volume is created with. No operation commits it.
+const FIRST_GENERATION: u64 = 1;
 /// Number of entries in `Volume.retained` above which copies found in inventories are not added.
 const MAX_RETAINED_COPIES: usize = 64;
 /// Number of entries in `Volume.retained` above which the oldest expire early. It bounds the size
@@ -28,6 +32,8 @@ const MAX_CONFLICTS: usize = 16;
 /// Maximum number of generations by which a reported copy may be ahead of the managers. Without a
 /// limit, a node could report a number near `u64::MAX` and leave none for later copies.
 const MAX_GENERATION_GAP: u64 = 1 << 20;
+/// Interval at which an overdue copy is checked while expiry is paused.
+const PAUSED_EXPIRY_RECHECK: Duration = Duration::from_secs(600);
 
 /// Reconciles the volume's copies with the nodes, and deletes a removed volume that has no copies
 /// left.
@@ -53,8 +59,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     if volume.awaits_inventories {
         volume.awaits_inventories = pass.all_nodes().any(Node::delays_volumes);
     }
-    keep_unrecorded_copies(&mut volume, &reported, pass.now);
-    retain_outdated_copies(&mut volume, &reported, pass.now);
+    retain_untracked_copies(&mut volume, &reported, pass.now);
     if volume.pending_delete || !volume.is_in_doubt() {
         retire_sealed_copies(pass, &mut volume, &sealed);
     }
@@ -226,7 +231,7 @@ fn retire_sealed_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef
             let expired = volume.history.iter().any(|operation| {
                 matches!(operation.kind(), VolumeOperationKind::Move | VolumeOperationKind::Restore)
                     && operation.generation == copy.generation
-                    && operation.phase() != swarm_api::VolumePhase::Succeeded
+                    && operation.phase() != VolumePhase::Succeeded
             });
             volume.retained.push(RetainedCopy { expired, ..retained });
         }
@@ -251,55 +256,68 @@ fn kept_generations(volume: &Volume, node_id: &Id<Node>) -> impl Iterator<Item =
     kept.map(|copy| copy.generation)
 }
 
-/// Keeps the copies whose generations the managers have not allocated, until a user decides.
+/// Records the reported copies that the volume does not list, so that their nodes stop offering them
+/// to containers. One whose origin the managers do not know stays until a user decides.
 ///
 /// Suppose that a volume moves from the only manager to a worker, and the manager is then reverted
-/// to an earlier disk. The worker has the latest data, which would count as outdated after the next
-/// moves, and expire. The tasks are not stopped, because any worker can report such a copy.
-fn keep_unrecorded_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
-    if volume.pending_delete {
-        return;
-    }
-
-    let last_allocated = volume.last_generation.max(volume.generation);
-    let unrecorded = last_allocated.saturating_add(1)..=max_plausible_generation(volume);
+/// to an earlier disk. The worker has the latest data. Its generation proves nothing, because the
+/// manager may have reused and passed it before the worker connects. The tasks are not stopped,
+/// because any worker can report such a copy.
+fn retain_untracked_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
+    let max_generation = max_plausible_generation(volume);
 
     for &(node_id, generation) in reported {
-        // The owner reports its current copy as missing instead, and the newer one is adopted.
-        if unrecorded.contains(&generation)
+        // An owner with a newer copy reports the current one as missing, and the newer is adopted.
+        let is_newer = generation > volume.generation
+            && generation <= max_generation
             && volume.node_id() != Some(node_id)
-            && kept_generations(volume, node_id).count() < MAX_KEPT_COPIES_PER_NODE
-            && volume.retained.len() < MAX_UNEXPIRED_COPIES
-        {
+            && !volume.pending_delete;
+        let is_older = (FIRST_GENERATION..volume.generation).contains(&generation);
+        if !(is_newer || is_older) || is_tracked(volume, node_id, generation) {
+            continue;
+        }
+
+        let is_kept = !volume.pending_delete && !is_superseded(volume, node_id, generation);
+        let has_room = if is_kept {
+            kept_generations(volume, node_id).count() < MAX_KEPT_COPIES_PER_NODE
+                && volume.retained.len() < MAX_UNEXPIRED_COPIES
+        } else {
+            volume.retained.len() < MAX_RETAINED_COPIES
+        };
+
+        // A copy that is not listed is never deleted.
+        if has_room {
             let copy = RetainedCopy::new(node_id.into(), generation, now);
-            volume.retained.push(RetainedCopy { is_kept: true, ..copy });
+            volume.retained.push(RetainedCopy { is_kept, ..copy });
             volume.last_generation = volume.last_generation.max(generation);
         }
     }
 }
 
-/// Records reported copies of earlier generations, so that their nodes stop offering them to
-/// containers.
-fn retain_outdated_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
-    for &(node_id, generation) in reported {
-        // The inventory can still list the source of a promotion after the node has renamed it.
-        let mut tracked = volume.conflicts.iter().chain(&volume.promoted_from);
-        let is_tracked = tracked.any(|copy| {
-            copy.node_id == node_id.as_str()
-                && copy.volume_id == volume.id
-                && copy.generation == generation
-        });
+/// Returns whether the volume lists the copy, or the operation in progress is about to commit it.
+fn is_tracked(volume: &Volume, node_id: &Id<Node>, generation: u64) -> bool {
+    let copy = CopyRef { node_id: node_id.into(), volume_id: volume.id.clone(), generation };
 
-        if generation < volume.generation
-            && !is_tracked
-            && !is_retained(volume, node_id, generation)
-            && volume.retained.len() < MAX_RETAINED_COPIES
-        {
-            let is_kept = volume.retained.iter().any(|c| c.is_kept && c.generation == generation);
-            let copy = RetainedCopy::new(node_id.into(), generation, now);
-            volume.retained.push(RetainedCopy { is_kept, ..copy });
-        }
-    }
+    // The inventory can still list the source of a promotion after the node has renamed it.
+    volume.promoted_from.as_ref() == Some(&copy)
+        || volume.conflicts.contains(&copy)
+        || is_retained(volume, node_id, generation)
+        || volume.operation.iter().any(|operation| creates(operation, node_id, generation))
+}
+
+/// Returns whether the managers know that they have committed the copy, and replaced it later.
+fn is_superseded(volume: &Volume, node_id: &Id<Node>, generation: u64) -> bool {
+    let is_committed = volume.history.iter().any(|operation| {
+        operation.phase() == VolumePhase::Succeeded && creates(operation, node_id, generation)
+    });
+    // The node of a kept copy may have rejoined with a new ID.
+    let was_kept = volume.retained.iter().any(|copy| copy.is_kept && copy.generation == generation);
+
+    generation < volume.generation && (generation == FIRST_GENERATION || is_committed) && !was_kept
+}
+
+fn creates(operation: &VolumeOperation, node_id: &Id<Node>, generation: u64) -> bool {
+    operation.node_id == node_id.as_str() && operation.generation == generation
 }
 
 /// Expires the copies that earlier moves left on the node of the current copy. Called just before
@@ -328,6 +346,12 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
     }
 }
 
+/// Returns whether the managers were reverted, and no admin has checked the volumes since. They may
+/// have repeated a canceled restore or forgotten a failover, so any outdated copy may be needed.
+pub(super) fn is_expiry_paused(pass: &Pass<'_>) -> bool {
+    pass.all_nodes().any(|node| node.revert_witness().is_some())
+}
+
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
 fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) {
     // Newest first, so that `index` exceeds the limit for the oldest copies.
@@ -338,6 +362,9 @@ fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) 
             Some(time) if time > pass.now && index < MAX_UNEXPIRED_COPIES => {
                 wakeup.request_at(time)
             }
+            _ if index < MAX_UNEXPIRED_COPIES && is_expiry_paused(pass) => {
+                wakeup.request_at(pass.now + PAUSED_EXPIRY_RECHECK)
+            }
             _ => copy.expired = true,
         }
     }
@@ -345,8 +372,6 @@ fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) 
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{VolumeOperation, VolumePhase};
-
     use super::*;
 
     #[test]

@@ -486,7 +486,9 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
     match operation.kind() {
         Kind::Move | Kind::Restore => {
             if operation.kind() == Kind::Move {
-                copies::expire_superseded(volume);
+                if !copies::is_expiry_paused(pass) {
+                    copies::expire_superseded(volume);
+                }
                 volume.retire_current_copy(pass.now);
             } else {
                 volume.retire_all_copies(pass.now);

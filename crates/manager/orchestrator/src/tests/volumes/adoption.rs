@@ -266,6 +266,56 @@ fn kept_copy_replaces_one_that_is_reported_missing_later() {
 }
 
 #[test]
+fn forgotten_copy_is_kept_although_its_generation_was_reused() {
+    for moves_before_report in 1..=2 {
+        let mut world = world_with_db(|_| {});
+        for (index, node) in ["c", "a", "c"].into_iter().enumerate() {
+            if index == moves_before_report {
+                world.report_volume("b", copy_of(&world.volume("data"), 2));
+            }
+            world.start_operation("data", Kind::Move, node);
+            world.converge();
+        }
+        world.advance_secs(2 * DAY_SECS);
+
+        let retained = world.volume("data").retained;
+        let unexpired = retained.iter().filter(|copy| !copy.expired);
+        let nodes: Vec<_> = unexpired.map(|copy| copy.node_id.as_str()).collect();
+        assert_eq!(nodes, ["b"], "after {moves_before_report} moves");
+    }
+}
+
+#[test]
+fn forgotten_copy_is_kept_although_a_higher_one_was_reported_first() {
+    let mut world = world_with_db(|_| {});
+    for (node, generation) in [("c", 3), ("b", 2)] {
+        world.report_volume(node, copy_of(&world.volume("data"), generation));
+        world.converge();
+    }
+
+    assert_eq!(world.volume("data").retained.iter().filter(|copy| copy.is_kept).count(), 2);
+}
+
+#[test]
+fn no_copy_expires_until_a_revert_is_acknowledged() {
+    let mut world = world_with_db(|_| {});
+    world.set_node_label("c", swarm_api::volume::CLUSTER_REVERTED_LABEL, "b");
+    let count_unexpired =
+        |volume: swarm_api::Volume| volume.retained.iter().filter(|copy| !copy.expired).count();
+
+    for node in ["b", "a", "b"] {
+        world.start_operation("data", Kind::Move, node);
+        world.converge();
+    }
+    world.advance_secs(2 * DAY_SECS);
+    assert_eq!(count_unexpired(world.volume("data")), 3);
+
+    world.edit::<Node>("c", |node| node.spec.as_mut().unwrap().annotations = None);
+    world.advance_secs(3600);
+    assert_eq!(count_unexpired(world.volume("data")), 0);
+}
+
+#[test]
 fn copy_that_reverted_managers_have_forgotten_outlasts_moves() {
     let mut world = world_with_db(|_| {});
     world.report_volume("b", copy_of(&world.volume("data"), 2));
