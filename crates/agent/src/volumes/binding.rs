@@ -8,6 +8,7 @@ use swarm_engine::EngineError;
 use swarm_engine::volume::CopyId;
 
 use super::context::Context;
+use crate::assignment::Assignments;
 
 /// Interval between checks without any notification, which recovers from I/O errors.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,14 +85,11 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
     let name = &binding.name;
     let access = context.engine.volumes().check_access(name, Some(bound_copy(binding))).await;
 
-    // Without assignments, the disk is authoritative, so that tasks can resume while no manager is
-    // reachable.
-    let live = context.live_assignments().unwrap_or_default();
-    let volume =
-        live.volumes.get(binding.volume_id()).and_then(|assigned| assigned.volume.as_ref());
-    if let Some(wait) = volume.and_then(|volume| check_assignment(volume, binding)) {
-        return Some(wait);
-    }
+    let live = context.live_assignments();
+    let volume = match find_usable_volume(live.as_deref(), binding) {
+        Ok(volume) => volume,
+        Err(wait) => return Some(wait),
+    };
 
     let Err(error) = access else { return None };
 
@@ -114,6 +112,25 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
         )),
         error => Wait::Blocked(format!("waiting for volume {name}: {error}")),
     })
+}
+
+/// Returns the assigned volume, if any, unless the managers do not allow its use. `live` is `None` if
+/// this daemon has not heard from them, and the volume may then have been restored on another node.
+fn find_usable_volume<'a>(
+    live: Option<&'a Assignments>,
+    binding: &VolumeBinding,
+) -> Result<Option<&'a Volume>, Wait> {
+    let Some(live) = live else {
+        let name = &binding.name;
+        return Err(Wait::Blocked(format!("waiting for a manager to confirm volume {name}")));
+    };
+
+    let assigned = live.volumes.get(binding.volume_id());
+    let volume = assigned.and_then(|assigned| assigned.volume.as_ref());
+    match volume.and_then(|volume| check_assignment(volume, binding)) {
+        Some(wait) => Err(wait),
+        None => Ok(volume),
+    }
 }
 
 /// Returns the reason to wait that follows from the volume's state in the cluster, whatever is on
@@ -158,6 +175,12 @@ mod tests {
     use swarm_api::VolumeOperation;
 
     use super::*;
+
+    #[test]
+    fn task_does_not_start_before_the_daemon_has_heard_from_a_manager() {
+        let result = find_usable_volume(None, &VolumeBinding::default());
+        assert!(matches!(result, Err(Wait::Blocked(_))));
+    }
 
     #[test]
     fn only_current_generation_outside_finalization_can_start() {
