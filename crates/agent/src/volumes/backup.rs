@@ -25,6 +25,8 @@ use crate::tasks::task_id_of;
 
 /// Timeout for the `before` command.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Timeout for pruning after the operation, which can no longer be canceled, and delays the next one.
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 /// Maximum captured output of the `before` command, in bytes.
 const MAX_OUTPUT_LEN: usize = 1 << 20;
 /// Maximum time for which containers are paused.
@@ -123,7 +125,10 @@ async fn prune_after_operation(
     access: RepositoryAccess,
     mut warnings: Vec<String>,
 ) {
-    let result = prune(&operation, repository).await;
+    let result = match timeout(PRUNE_TIMEOUT, prune(&operation, repository)).await {
+        Ok(result) => result,
+        Err(_) => Ok(Some("timed out deleting old backups".to_owned())),
+    };
     drop(access);
 
     let (stage, message) = match result {

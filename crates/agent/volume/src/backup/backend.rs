@@ -26,6 +26,8 @@ pub struct Backend {
     failure: OnceLock<JobError>,
     /// Time at which the job must stop unless its lock has been refreshed.
     lock_deadline: Mutex<Option<SystemTime>>,
+    /// The latest file of the lock that the job holds.
+    lock_path: Mutex<Option<String>>,
     /// Snapshot that is withheld until [`Backend::commit_snapshot`].
     pending_snapshot: Mutex<Option<(Id, BytesList)>>,
     verifies_writes: AtomicBool,
@@ -38,6 +40,7 @@ impl Backend {
             store,
             failure: OnceLock::new(),
             lock_deadline: Mutex::default(),
+            lock_path: Mutex::default(),
             pending_snapshot: Mutex::default(),
             verifies_writes: AtomicBool::new(false),
         }
@@ -71,6 +74,28 @@ impl Backend {
         *self.lock_deadline.lock() = Some(deadline);
     }
 
+    /// Sets the file that [`Backend::check_lock_exists`] looks for.
+    pub fn set_lock_path(&self, path: Option<String>) {
+        *self.lock_path.lock() = path;
+    }
+
+    /// Fails the job if its lock is gone. A host whose clock is ahead takes it for stale, and may
+    /// then have pruned the data of this job.
+    pub fn check_lock_exists(&self) -> Result<()> {
+        // The guard keeps a refresh from replacing the file during the read.
+        let guard = self.lock_path.lock();
+        let Some(path) = guard.as_deref() else { return Ok(()) };
+
+        // A store that fails is reported by the write or removal that follows.
+        let Ok(None) = self.store.read(path, None) else { return Ok(()) };
+
+        self.fail(other(
+            "another process has removed the lock on the backup repository: check the clocks of \
+             the hosts that use it",
+        ));
+        self.check()
+    }
+
     /// Converts a result of the library. An error without a recorded cause was caused by the
     /// contents of the repository.
     pub fn convert<T>(&self, operation: &str, result: RusticResult<T>) -> Result<T> {
@@ -80,6 +105,8 @@ impl Backend {
 
     /// Writes the snapshot that the library has saved, which makes the backup visible.
     pub fn commit_snapshot(&self) -> Result<()> {
+        self.check_lock_exists()?;
+
         let pending = self.pending_snapshot.lock().take();
         let (id, content) = pending.ok_or_else(|| other("no snapshot was created"))?;
         self.write(FileType::Snapshot, &id, content)

@@ -102,6 +102,9 @@ pub fn with_lock<T>(
         })
     });
 
+    let result = result.and_then(|value| files.backend.check_lock_exists().map(|()| value));
+    files.backend.set_lock_path(None);
+
     match result {
         Ok(value) => Ok(Unlocked { value, removal: remove(files, &ids) }),
         // An attempt to remove the lock would only wait for another timeout.
@@ -126,6 +129,10 @@ fn remove(files: &Files, ids: &[Id]) -> Result<()> {
 /// lease ends the job. `ids` are the lock files that have not been removed.
 fn refresh(files: &Files, mode: Mode, ids: &mut Vec<Id>, finished: &Receiver<()>) {
     while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        if files.backend.check_lock_exists().is_err() {
+            return;
+        }
+
         if let Ok(new_id) = write(files, mode) {
             if remove(files, ids).is_ok() {
                 ids.clear();
@@ -144,6 +151,7 @@ fn write(files: &Files, mode: Mode) -> Result<Id> {
     files.backend.store.write(&path(id), vec![data.into()])?;
 
     files.backend.set_lock_deadline(deadline);
+    files.backend.set_lock_path(Some(path(id)));
     Ok(id)
 }
 
@@ -202,10 +210,8 @@ mod tests {
     use crate::backup::repository;
     use crate::job::{Expected, Repository, Storage};
 
-    #[test]
-    fn exclusive_lock_conflicts_with_any_other() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = Storage::Directory { target: dir.path().into(), path: "".into() };
+    fn create_repository(dir: &std::path::Path) -> Files {
+        let storage = Storage::Directory { target: dir.into(), path: "".into() };
         let location = Repository {
             storage,
             password: "password".into(),
@@ -215,7 +221,25 @@ mod tests {
             last_backup_at: None,
         };
         repository::create(&location).unwrap();
-        let (files, _) = repository::open(&location).unwrap();
+        repository::open(&location).unwrap().0
+    }
+
+    #[test]
+    fn work_fails_if_another_process_has_removed_its_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = create_repository(dir.path());
+
+        let store = &files.backend.store;
+        let steal_lock = || store.remove(&path(store.list(LOCK_DIR)?[0].0));
+
+        let error = with_lock(&files, Mode::Shared, steal_lock).unwrap_err();
+        assert!(error.message.contains("has removed the lock"), "{error}");
+    }
+
+    #[test]
+    fn exclusive_lock_conflicts_with_any_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = create_repository(dir.path());
         let nest = |outer, inner| with_lock(&files, outer, || with_lock(&files, inner, || Ok(())));
         nest(Mode::Shared, Mode::Shared).unwrap();
         for (outer, inner) in [(Mode::Shared, Mode::Exclusive), (Mode::Exclusive, Mode::Shared)] {
