@@ -33,4 +33,15 @@ fn scans_an_image_that_only_a_worker_has() {
     assert!(failed.code == Some(1) && failed.stdout.contains("CVE-2099-0001"), "{failed:?}");
     assert!(failed.stderr.contains("1 vulnerability of severity high"), "{failed:?}");
     assert!(succeed("m1", "swarmctl scan db status").contains("m1 (ready)"));
+
+    // A damaged database fails one scan, and is then unpacked again.
+    let state_dir = cluster.state_dir("m1");
+    let find = format!("find {} -path '*/databases/*.db'", state_dir.display());
+    assert_ne!(succeed("m1", &format!("{find} -print -exec truncate -s 5000 {{}} +")).trim(), "");
+
+    support::eventually("a scan succeeds again", || {
+        let scan = cluster.shell("w1", "swarmctl image scan app");
+        if scan.stdout.contains("CVE-2099-0001") { Ok(()) } else { Err(format!("{scan:?}")) }
+    });
+    assert_eq!(succeed("m1", &format!("{find} -size 5000c")).trim(), "");
 }

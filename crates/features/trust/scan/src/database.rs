@@ -106,6 +106,19 @@ impl Scanners {
         Ok(())
     }
 
+    /// Deletes the unpacked database if Grype rejects it, so that the next scan unpacks it again.
+    pub(crate) async fn remove_database_if_damaged(
+        &self,
+        grype: &ScannerTool,
+        file: &ScannerFile,
+    ) -> Result<()> {
+        let status = self.install_database(grype, file).await;
+        if status.as_ref().is_err_and(ScanError::is_tool_exit) {
+            self.remove_unused_databases(&ScannerConfig::default()).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes all unpacked databases but that of `config`. Does nothing while a database is in
     /// use.
     pub(crate) async fn remove_unused_databases(&self, config: &ScannerConfig) -> Result<()> {

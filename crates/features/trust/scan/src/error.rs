@@ -60,6 +60,14 @@ pub enum ScanError {
     Task(#[from] tokio::task::JoinError),
 }
 
+impl ScanError {
+    /// Returns whether a scanner has run within its limits, and has reported an error.
+    pub(crate) fn is_tool_exit(&self) -> bool {
+        let Self::Tool { reason, .. } = self else { return false };
+        matches!(reason, ToolError::Exit(_) | ToolError::ExitWithMessage { .. })
+    }
+}
+
 /// Why a run of a scanner failed. Text from the scanner is escaped and truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {

@@ -1,5 +1,6 @@
 //! Content-addressed storage for the programs, images and database archives of the scanners.
 
+use std::collections::HashMap;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -15,6 +16,7 @@ use swarm_api::{ScannerConfig, ScannerFile};
 use swarm_disk::Level;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
@@ -34,11 +36,13 @@ const DIGEST_PREFIX: &str = "sha256:";
 /// A directory of files that are named by their SHA-256 hash.
 pub struct FileStore {
     dir: PathBuf,
+    /// The modification time at which each file has matched its name.
+    verified: Mutex<HashMap<String, SystemTime>>,
 }
 
 impl FileStore {
     pub(crate) fn new(dir: PathBuf) -> Self {
-        Self { dir }
+        Self { dir, verified: Mutex::default() }
     }
 
     /// Stores a file durably.
@@ -91,6 +95,35 @@ impl FileStore {
         }
     }
 
+    /// Deletes the files of `config` that do not match their digests, so that they are copied from
+    /// another manager again. A file is read once per daemon, and again if it is modified.
+    pub(crate) async fn remove_damaged(&self, config: &ScannerConfig) -> Result<()> {
+        let mut verified = self.verified.lock().await;
+        let names: Vec<&str> = config.files().filter_map(hash_of).collect();
+        verified.retain(|name, _| names.contains(&name.as_str()));
+
+        for name in names {
+            let path = self.dir.join(name);
+            let Ok(metadata) = fs::metadata(&path).await else { continue };
+            let modified = metadata.modified()?;
+            if verified.get(name) == Some(&modified) {
+                continue;
+            }
+
+            let is_intact = match hash_file(&path).await {
+                Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => false,
+                result => result? == name,
+            };
+            if is_intact {
+                verified.insert(name.to_owned(), modified);
+            } else {
+                tracing::warn!(path = %path.display(), "removing a damaged scanner file");
+                fs::remove_file(path).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes the files that `config` does not refer to, unless they are recent.
     pub(crate) async fn remove_unused(
         &self,
@@ -108,6 +141,17 @@ impl FileStore {
         }
         Ok(())
     }
+}
+
+/// Computes the hexadecimal SHA-256 hash of the content at `path`.
+async fn hash_file(path: &Path) -> io::Result<String> {
+    let mut chunks = ReaderStream::with_capacity(fs::File::open(path).await?, CHUNK_SIZE);
+    let mut hash = Context::new(&SHA256);
+
+    while let Some(chunk) = chunks.next().await {
+        hash.update(&chunk?);
+    }
+    Ok(hex::encode(hash.finish()))
 }
 
 /// Returns the hexadecimal hash of a file, or `None` if its digest is invalid.
@@ -183,6 +227,21 @@ mod tests {
         assert_eq!(store.list().await.unwrap().len(), 2);
         store.remove_unused(&config, SystemTime::now() + 2 * RETENTION).await.unwrap();
         assert_eq!(store.list().await.unwrap(), [used.digest]);
+    }
+
+    #[tokio::test]
+    async fn removes_only_damaged_files() {
+        let dir = tempfile::tempdir().unwrap();
+
+        for (stored, remaining) in [("abc", 1), ("abd", 0), ("a", 0)] {
+            let store = FileStore::new(dir.path().join(stored));
+            let file = store.store(content("abc")).await.unwrap();
+            std::fs::write(store.path(&file).await.unwrap(), stored).unwrap();
+
+            let database = Some(ScanDatabase { file: Some(file), ..Default::default() });
+            store.remove_damaged(&ScannerConfig { database, ..Default::default() }).await.unwrap();
+            assert_eq!(store.list().await.unwrap().len(), remaining, "{stored}");
+        }
     }
 
     #[tokio::test]

@@ -72,11 +72,12 @@ impl Scanners {
         &self.0.files
     }
 
-    /// Deletes the files and databases that `config` does not refer to, and what an earlier daemon
-    /// left behind.
+    /// Deletes the files and databases that `config` does not refer to, damaged files, and what an
+    /// earlier daemon left behind.
     pub async fn remove_unused(&self, config: &ScannerConfig) -> Result<()> {
         self.recover().await?;
         self.remove_unused_databases(config).await?;
+        self.0.files.remove_damaged(config).await?;
         self.0.files.remove_unused(config, std::time::SystemTime::now()).await
     }
 

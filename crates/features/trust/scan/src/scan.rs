@@ -71,9 +71,16 @@ impl Scanners {
         let target = format!("{WORK_DIR}/{OUTPUT_FILE}");
         let command = Command::new(&[&source, "-o", "json", "--file", &target])
             .with_input(dir.input(), INPUT);
-        let _in_use = self.0.database_users.read().await;
+
+        let in_use = self.0.database_users.read().await;
         let command = self.with_database(command, grype, file).await?;
-        let log = self.run(GRYPE, grype, command, &dir).await?.stderr;
+        let result = self.run(GRYPE, grype, command, &dir).await;
+        drop(in_use);
+
+        if result.as_ref().is_err_and(ScanError::is_tool_exit) {
+            self.remove_database_if_damaged(grype, file).await?;
+        }
+        let log = result?.stderr;
 
         let report = spawn_blocking(move || {
             let json = dir.read_output(OUTPUT_FILE, MAX_REPORT_SIZE)?;
