@@ -158,11 +158,18 @@ where
     }
 }
 
+/// Calls of nodes that grant access from the stored state, without a commit that would confirm it.
+const GRANTS: [&str; 3] = [
+    "/swarm.v1.NodeCa/RenewCertificate",
+    "/swarm.v1.NodeCa/IssueApiCertificate",
+    "/swarm.v1.ImageAuthorization/AuthorizeImage",
+];
+
 /// Returns whether the RPC at `path` is an authenticated read that no follower serves. The handlers
 /// of replica reads wait for the read index themselves.
 fn is_leader_only_read(path: &str) -> bool {
     let Some(method) = swarm_rpc::schema::method(path) else { return false };
-    method.effect == Effect::ReadOnly
+    (method.effect == Effect::ReadOnly || GRANTS.contains(&path))
         && method.replica_read.is_none()
         && method.role != RequiredRole::Anyone
 }
@@ -469,5 +476,12 @@ mod tests {
             connect_info("10.0.0.7:40000").remote_addr,
             "client-supplied address should be ignored"
         );
+    }
+
+    #[test]
+    fn grants_wait_for_the_read_index() {
+        for path in GRANTS {
+            assert!(is_leader_only_read(path), "{path} is not in the schema");
+        }
     }
 }
