@@ -75,7 +75,7 @@ impl Controller for Delivery {
         let now = self.clock.now();
         let write = self.store.transact(now, |tx| {
             let Some(stored) = tx.view().get::<NotificationTarget>(id) else { return Ok(()) };
-            match with_result(stored, &notification, &result, now) {
+            match with_result(stored, &notification, &result, &self.clock) {
                 Some(changed) => tx.update(changed),
                 None => Ok(()),
             }
@@ -94,9 +94,9 @@ fn with_result(
     stored: &NotificationTarget,
     notification: &Notification,
     result: &Result<(), SendError>,
-    now: UnixTime,
+    clock: &Clock,
 ) -> Option<NotificationTarget> {
-    let age = now.saturating_duration_since(
+    let age = clock.retention_time().saturating_duration_since(
         notification.created_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from),
     );
     let is_test = notification.event() == EventType::Test;
@@ -107,7 +107,7 @@ fn with_result(
         Ok(()) => {
             target.error.clear();
             target.delivered += 1;
-            target.last_delivered_at = Some(now.into());
+            target.last_delivered_at = Some(clock.now().into());
         }
         Err(error) => {
             target.error = sanitize::error_message(error);

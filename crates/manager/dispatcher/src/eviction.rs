@@ -48,10 +48,10 @@ pub(crate) struct Pauses(HashMap<IdBuf<Node>, Instant>);
 
 impl Pauses {
     /// Resumes eviction for the nodes whose pause is over. Either clock can end it: the wall clock
-    /// may step back, and the monotonic one starts again with each leader.
+    /// may step back, and the monotonic one starts again with each leader. A forward step cannot.
     pub(crate) async fn end_expired(&mut self, shared: &Shared) -> Result<(), DispatchError> {
         let view = shared.store.view();
-        let now = shared.clock.now();
+        let now = shared.clock.retention_time();
         self.0.retain(|id, _| is_paused(&view, id));
 
         let mut expired = Vec::new();
@@ -65,7 +65,7 @@ impl Pauses {
             return Ok(());
         }
 
-        let written = shared.store.transact(now, |tx| {
+        let written = shared.store.transact(shared.clock.now(), |tx| {
             for id in &expired {
                 let Some(mut node) = tx.view().get::<Node>(id).cloned() else { continue };
                 node.status.get_or_insert_default().eviction_paused = false;

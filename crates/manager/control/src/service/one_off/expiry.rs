@@ -37,8 +37,8 @@ impl Controller for OneOffExpiry {
             return Ok(Next::on_change());
         }
 
-        let now = self.clock.now();
-        let removal = self.store.transact(now, |tx| {
+        let now = self.clock.retention_time();
+        let removal = self.store.transact(self.clock.now(), |tx| {
             let view = tx.view().clone();
             for job in view.all::<Service>().filter(|job| is_expired(&view, job, now)) {
                 tx.remove::<Service>(job.id())?;
