@@ -180,6 +180,6 @@ impl Authenticator for ClientAuthenticator {
 fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
     let client = session.find_api_client(|client| client.digest == digest)?;
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
-    let has_expired = time::unix_nanos(SystemTime::now()) >= expires_at;
+    let has_expired = client.expired || time::unix_nanos(SystemTime::now()) >= expires_at;
     if has_expired { None } else { Some(client.clone()) }
 }

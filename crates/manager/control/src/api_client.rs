@@ -161,6 +161,7 @@ fn issue_certificate(
         role: role.into(),
         created_at: Some(timestamp(now)),
         expires_at: Some(timestamp(now + validity)),
+        expired: false,
         digest,
         root_ca_digest: issuing_digest(root),
         stacks: request.stacks.clone(),
@@ -179,7 +180,8 @@ fn issue_certificate(
 }
 
 fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
-    client.expires_at.as_ref().is_some_and(|end| UnixTime::from(end) <= UnixTime::from(now))
+    client.expired
+        || client.expires_at.as_ref().is_some_and(|end| UnixTime::from(end) <= UnixTime::from(now))
 }
 
 /// Removes the client with the given ID or name, which revokes its certificate.

@@ -69,7 +69,8 @@ impl NodeCa {
         name::validate_node_hostname(&request.hostname)
             .map_err(|e| ApiError::Invalid(e.to_string()))?;
 
-        let now = self.clock.system_time();
+        // A backward step of the clock must not revive an expired token.
+        let now = self.clock.system_time() + self.clock.lag();
         let node_id = IdBuf::new(object_id::from_request(&request.csr_der));
 
         // Reject invalid tokens before starting a transaction.

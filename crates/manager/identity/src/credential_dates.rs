@@ -1,5 +1,7 @@
-//! Corrects the dates of join tokens and API clients that were created while the clock was ahead.
-//! They would otherwise be accepted for longer than was requested, by the size of the error.
+//! Protects the lifetimes of join tokens and API clients from wrong clocks.
+//!
+//! Those that were created while the clock was ahead would be accepted for longer than was requested,
+//! so their dates are corrected. An expiry is stored, so that a clock that is set back cannot undo it.
 
 use std::time::Duration;
 
@@ -13,49 +15,59 @@ use swarm_raft_store::{Change, Store, StoreError, View};
 
 /// Difference between the clocks of two leaders that is not corrected.
 const MAX_SKEW: Duration = Duration::from_secs(60);
-/// Interval between checks while a backward step of the clock has not been accepted yet.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval between checks while there are credentials that have not expired.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Moves credentials from the future to the present, with their original lifetime. Runs on the
-/// leader, which starts it again after a step of its clock.
+/// Moves credentials from the future to the present, with their original lifetime, and ends those
+/// that have expired. Runs on the leader, which starts it again after a step of its clock.
 pub struct CredentialDates {
     pub store: Store,
     pub clock: Clock,
 }
 
 impl Controller for CredentialDates {
-    type Input = ();
+    /// Whether there are credentials that have not expired.
+    type Input = bool;
     const NAME: &'static str = "credential-dates";
 
     fn is_relevant(change: &Change) -> bool {
         affects::<Cluster>(change)
     }
 
-    fn inputs(&self, _: &View) -> Jobs<()> {
-        Jobs::single()
+    fn inputs(&self, view: &View) -> Jobs<bool> {
+        Jobs::with_input(Some(view.cluster().is_some_and(has_credentials)))
     }
 
-    async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        // A clock that has just stepped back may be the wrong one, and would end good credentials.
-        let lag = self.clock.lag();
-        let now = self.clock.now();
-        let latest = now + lag;
+    async fn run(&self, _: &str, has_credentials: bool) -> Result<Next, JobError> {
+        if !has_credentials {
+            return Ok(Next::on_change());
+        }
 
-        if corrected(&self.store.view(), latest).is_some() {
-            let commit = self.store.transact(now, |tx| {
-                if let Some(cluster) = corrected(tx.view(), latest) {
+        if corrected(&self.store.view(), &self.clock).is_some() {
+            let commit = self.store.transact(self.clock.now(), |tx| {
+                if let Some(cluster) = corrected(tx.view(), &self.clock) {
                     tx.update(cluster)?;
                 }
                 Ok::<_, StoreError>(())
             });
             commit.await?;
         }
-        Ok(if lag.is_zero() { Next::on_change() } else { Next::after(RECHECK_INTERVAL) })
+        Ok(Next::after(RECHECK_INTERVAL))
     }
 }
 
+fn has_credentials(cluster: &Cluster) -> bool {
+    let mut tokens = cluster.root_ca.iter().flat_map(|root_ca| &root_ca.temporary_tokens);
+
+    cluster.api_clients.iter().any(|client| !client.expired)
+        || tokens.any(|token| token.expires_at.is_some())
+}
+
 /// Returns the cluster with corrected credentials, or `None` if all of them are right.
-fn corrected(view: &View, latest: UnixTime) -> Option<Cluster> {
+fn corrected(view: &View, clock: &Clock) -> Option<Cluster> {
+    // A clock that has just stepped back may be the wrong one, and would end good credentials.
+    let latest = clock.now() + clock.lag();
+
     // A clock that is before the creation of the cluster was reset.
     let stored = view.cluster().filter(|cluster| !cluster.was_created_after(latest))?;
     let mut cluster = stored.clone();
@@ -66,7 +78,28 @@ fn corrected(view: &View, latest: UnixTime) -> Option<Cluster> {
     for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
         correct(&mut token.created_at, &mut token.expires_at, latest);
     }
+
+    expire(&mut cluster, clock);
     (cluster != *stored).then_some(cluster)
+}
+
+/// Ends the expired credentials. That is permanent, so a recent forward step does not count.
+fn expire(cluster: &mut Cluster, clock: &Clock) {
+    let has_passed = |expires_at: Option<Timestamp>, now: UnixTime| {
+        expires_at.is_some_and(|time| UnixTime::from(time) <= now)
+    };
+
+    // Unlike a token, a client is dated by the current clock even if that has just stepped back.
+    for client in &mut cluster.api_clients {
+        client.expired |= has_passed(client.expires_at, clock.retention_time());
+    }
+
+    // The record remains as that of a revoked token, because `node add` reads which node has used it.
+    for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
+        if has_passed(token.expires_at, clock.accepted_time()) {
+            token.expires_at = None;
+        }
+    }
 }
 
 fn correct(created_at: &mut Option<Timestamp>, expires_at: &mut Option<Timestamp>, now: UnixTime) {
@@ -110,7 +143,7 @@ mod tests {
 
     async fn expiries_after_run(store: &Store, clock: Clock) -> [Option<Timestamp>; 2] {
         let controller = CredentialDates { store: store.clone(), clock };
-        assert!(controller.run("", ()).await.is_ok());
+        assert!(controller.run("", true).await.is_ok());
 
         let cluster = store.view().cluster().cloned().unwrap();
         [cluster.api_clients[0].expires_at, cluster.root_ca.unwrap().temporary_tokens[0].expires_at]
@@ -123,6 +156,19 @@ mod tests {
 
         let expiries = expiries_after_run(&store, Clock::new(move || now.into())).await;
         assert_eq!(expiries, [Some((now + DAY).into()); 2]);
+    }
+
+    #[tokio::test]
+    async fn expiry_is_stored_unless_a_step_has_caused_it() {
+        let store = store_with_credentials(SystemTime::now().into()).await;
+        let clock = Clock::with_steps(|| SystemTime::now() + DAY * 2);
+
+        let cluster = corrected(&store.view(), &clock).unwrap();
+        assert!(cluster.api_clients[0].expired);
+        assert!(cluster.root_ca.unwrap().temporary_tokens[0].expires_at.is_none());
+
+        clock.resume(Clock::system().checkpoint());
+        assert!(corrected(&store.view(), &clock).is_none());
     }
 
     #[tokio::test]

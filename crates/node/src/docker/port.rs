@@ -188,6 +188,10 @@ async fn wait_revoked(
     let remaining =
         u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);
 
+    let has_access = |session: &SessionState| {
+        find_client(session, &client.digest).is_some_and(|current| !current.expired)
+    };
+
     // The servers end their own connections, but not those that were upgraded for `exec`.
     let drained = async {
         closed.cancelled().await;
@@ -196,7 +200,7 @@ async fn wait_revoked(
 
     tokio::select! {
         () = drained => {}
-        _ = session.wait_for(|session| find_client(session, &client.digest).is_none()) => {}
+        _ = session.wait_for(|session| !has_access(session)) => {}
         () = sleep(Duration::from_nanos(remaining)) => {}
     }
 }

@@ -79,7 +79,7 @@ impl ClientService {
         let client = self
             .session
             .borrow()
-            .find_api_client(|client| client.digest == info.cert_digest)
+            .find_api_client(|client| client.digest == info.cert_digest && !client.expired)
             .cloned()
             .ok_or_else(client_removed)?;
 

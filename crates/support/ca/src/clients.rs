@@ -175,7 +175,7 @@ impl ClientCertVerifier for ClientVerifier {
 
         let now_secs = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let expires_at_secs = client.expires_at.map_or(0, |expires_at| expires_at.seconds);
-        if now_secs >= expires_at_secs {
+        if client.expired || now_secs >= expires_at_secs {
             return Err(CertificateError::Expired.into());
         }
         Ok(ClientCertVerified::assertion())

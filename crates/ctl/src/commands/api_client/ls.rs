@@ -55,7 +55,7 @@ fn row(client: &ApiClient, now: SystemTime) -> Record {
 fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
     let expiry = client.expires_at.as_ref().map_or(0, to_nanos);
     match u64::try_from(expiry.saturating_sub(unix_nanos(now))) {
-        Ok(remaining) if remaining > 0 => {
+        Ok(remaining) if remaining > 0 && !client.expired => {
             format!("in {}", human_duration(Duration::from_nanos(remaining)).to_lowercase())
         }
         _ => "expired".into(),

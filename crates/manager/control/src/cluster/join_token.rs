@@ -23,7 +23,8 @@ pub async fn create(
 ) -> Result<CreateJoinTokenResponse, ApiError> {
     let validity = validate(&request)?;
 
-    let now = context.clock.system_time();
+    // After a backward step of the clock, tokens are checked against the later of both times.
+    let now = context.clock.system_time() + context.clock.lag();
     let token = TemporaryJoinToken {
         role: request.role().into(),
         digest: request.digest,

@@ -123,6 +123,21 @@ async fn temporary_token_admits_nodes_until_it_expires() {
 }
 
 #[tokio::test]
+async fn backward_step_revives_no_token() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let mut swarm = swarm().await;
+    let expired = temporary(&swarm, SystemTime::now() - HOUR, false).await;
+    let valid = temporary(&swarm, SystemTime::now() + HOUR, false).await;
+
+    let clock = Clock::with_steps(|| SystemTime::now() - 2 * HOUR);
+    clock.resume(Clock::system().checkpoint());
+    swarm.ca = NodeCa::new(swarm.store.clone(), clock);
+
+    swarm.join(&csr(), &expired).await.unwrap_err();
+    swarm.join(&csr(), &valid).await.unwrap();
+}
+
+#[tokio::test]
 async fn invalid_token_creates_no_node() {
     let swarm = swarm().await;
     let foreign_root = Root::generate("c2", SystemTime::now()).unwrap();
