@@ -278,7 +278,7 @@ fn retain_untracked_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], n
         }
 
         let is_kept = !volume.pending_delete && !is_superseded(volume, node_id, generation);
-        let has_room = if is_kept {
+        let has_capacity = if is_kept {
             kept_generations(volume, node_id).count() < MAX_KEPT_COPIES_PER_NODE
                 && volume.retained.len() < MAX_UNEXPIRED_COPIES
         } else {
@@ -286,7 +286,7 @@ fn retain_untracked_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], n
         };
 
         // A copy that is not listed is never deleted.
-        if has_room {
+        if has_capacity {
             let copy = RetainedCopy::new(node_id.into(), generation, now);
             volume.retained.push(RetainedCopy { is_kept, ..copy });
             volume.last_generation = volume.last_generation.max(generation);
