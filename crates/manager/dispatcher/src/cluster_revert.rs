@@ -131,8 +131,9 @@ pub(crate) fn report(view: &View, report: &mut Report) {
          them to snapshots"
     );
     let remedy = format!(
-        "repeat the lost changes, including removals of nodes and clients, and check the data of \
-         all volumes; then run 'swarmctl node update --label-rm {CLUSTER_REVERTED_LABEL} {}'",
+        "start all nodes, which may have newer copies of volumes; repeat the lost changes, \
+         including removals of nodes and clients, and check the data of all volumes; then \
+         run 'swarmctl node update --label-rm {CLUSTER_REVERTED_LABEL} {}'",
         node.id
     );
     report.add(&CLUSTER_REVERTED, Object::only("managers"), cause, remedy);

@@ -189,7 +189,7 @@ fn promote_in(
 
     operation::ensure_idle(&mut volume, now)?;
     volume.retire_all_copies(now);
-    if chosen.role() == Role::Kept && source.generation > volume.generation {
+    if chosen.role() == Role::Kept && source.generation >= volume.generation {
         // The copies have diverged, so the replaced one has writes that the chosen one lacks.
         for copy in &mut volume.retained {
             copy.is_kept |= copy.generation == volume.generation;

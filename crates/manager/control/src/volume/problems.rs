@@ -100,7 +100,7 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
 /// Reports a copy from a move or restore that the managers have forgotten.
 fn check_divergence(view: &View, volume: &Volume, report: &mut Report) {
     let kept = volume.retained.iter().filter(|copy| copy.is_kept && !copy.expired);
-    let mut newer = kept.filter(|copy| copy.generation > volume.generation);
+    let mut newer = kept.filter(|copy| copy.generation >= volume.generation);
     let Some(node) = newer.find_map(|copy| view.get::<Node>(copy.node_id())) else { return };
 
     let name = volume.name();

@@ -114,8 +114,7 @@ impl Check<View> for StandbyCopies {
             }
 
             // The latest copy identifies the failover, so that each one is notified.
-            let earlier =
-                volume.retained.iter().filter(|copy| copy.generation <= volume.generation);
+            let earlier = volume.retained.iter().filter(|copy| copy.generation < volume.generation);
             let mut kept = earlier.filter(|copy| copy.is_kept && !copy.expired);
             if let Some(copy) = kept.rfind(|copy| view.get::<Node>(copy.node_id()).is_some()) {
                 let host = view.get::<Node>(copy.node_id()).map_or("", Node::trusted_name);

@@ -59,7 +59,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     if volume.awaits_inventories {
         volume.awaits_inventories = pass.all_nodes().any(Node::delays_volumes);
     }
-    retain_untracked_copies(&mut volume, &reported, pass.now);
+    retain_untracked_copies(pass, &mut volume, &reported);
     if volume.pending_delete || !volume.is_in_doubt() {
         retire_sealed_copies(pass, &mut volume, &sealed);
     }
@@ -263,13 +263,12 @@ fn kept_generations(volume: &Volume, node_id: &Id<Node>) -> impl Iterator<Item =
 /// to an earlier disk. The worker has the latest data. Its generation proves nothing, because the
 /// manager may have reused and passed it before the worker connects. The tasks are not stopped,
 /// because any worker can report such a copy.
-fn retain_untracked_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], now: UnixTime) {
-    let max_generation = max_plausible_generation(volume);
+fn retain_untracked_copies(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&Id<Node>, u64)]) {
+    let diverged = first_diverged_generation(pass, volume)..=max_plausible_generation(volume);
 
     for &(node_id, generation) in reported {
         // An owner with a newer copy reports the current one as missing, and the newer is adopted.
-        let is_newer = generation > volume.generation
-            && generation <= max_generation
+        let is_newer = diverged.contains(&generation)
             && volume.node_id() != Some(node_id)
             && !volume.pending_delete;
         let is_older = (FIRST_GENERATION..volume.generation).contains(&generation);
@@ -287,11 +286,34 @@ fn retain_untracked_copies(volume: &mut Volume, reported: &[(&Id<Node>, u64)], n
 
         // A copy that is not listed is never deleted.
         if has_capacity {
-            let copy = RetainedCopy::new(node_id.into(), generation, now);
-            volume.retained.push(RetainedCopy { is_kept, ..copy });
+            let copy = RetainedCopy::new(node_id.into(), generation, pass.now);
+            let size_bytes = reported_size(pass, volume, node_id);
+            volume.retained.push(RetainedCopy { is_kept, size_bytes, ..copy });
             volume.last_generation = volume.last_generation.max(generation);
         }
     }
+}
+
+/// Returns the lowest generation at which a copy on another node may be newer than the current one.
+/// Reverted managers allocate the same generation again. But while the current copy is not in use,
+/// one with its generation may be the same data, on an owner that has rejoined.
+fn first_diverged_generation(pass: &Pass<'_>, volume: &Volume) -> u64 {
+    let is_in_use = volume.condition() != VolumeCondition::Missing
+        && pass.owner_of(volume).is_some_and(Node::is_ready);
+
+    if is_in_use && volume.generation > FIRST_GENERATION {
+        volume.generation
+    } else {
+        volume.generation.saturating_add(1)
+    }
+}
+
+/// Returns the size of the node's copy in bytes. If the node has not measured it yet, that of the
+/// current copy is a better estimate than 0, which would invite a user to discard it.
+fn reported_size(pass: &Pass<'_>, volume: &Volume, node_id: &Id<Node>) -> u64 {
+    let mut inventory = pass.node(node_id).into_iter().flat_map(|node| &node.volumes);
+    let measured = inventory.find(|local| local.volume_id == volume.id && local.size_bytes != 0);
+    measured.map_or(volume.size_bytes, |local| local.size_bytes)
 }
 
 /// Returns whether the volume lists the copy, or the operation in progress is about to commit it.

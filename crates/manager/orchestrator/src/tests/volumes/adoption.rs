@@ -272,6 +272,8 @@ fn forgotten_copy_is_kept_although_its_generation_was_reused() {
         for (index, node) in ["c", "a", "c"].into_iter().enumerate() {
             if index == moves_before_report {
                 world.report_volume("b", copy_of(&world.volume("data"), 2));
+                world.converge();
+                assert!(world.volume("data").retained.iter().any(|copy| copy.is_kept));
             }
             world.start_operation("data", Kind::Move, node);
             world.converge();
