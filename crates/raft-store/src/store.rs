@@ -14,6 +14,7 @@ use crate::raft::consensus::Consensus;
 use crate::tables::apply::PrecomputedCell;
 use crate::tables::batch::{Batch, FinishedBatch, check_size};
 use crate::tables::change::Commit;
+use crate::tables::selector::Selector;
 use crate::tables::subscription::Lagged;
 use crate::tables::subscription::{Publisher, Subscription};
 use crate::tables::transaction::Transaction;
@@ -87,10 +88,15 @@ impl Store {
         self.0.publisher.subscribe()
     }
 
-    /// Subscribes to all commits after `version`, which must come from a view or a commit. Returns
-    /// [`Lagged`] if that version is no longer or not yet available locally.
-    pub fn subscribe_after(&self, version: u64) -> Result<Subscription, Lagged> {
-        self.0.publisher.subscribe_after(version)
+    /// Subscribes to the commits after `version`, which must come from a view or a commit. Returns
+    /// [`Lagged`] if that version is no longer or not yet available locally. It remains available
+    /// for longer if the `selectors` exclude tasks; see [`Subscription::with_selectors`].
+    pub fn subscribe_after(
+        &self,
+        version: u64,
+        selectors: Vec<Selector>,
+    ) -> Result<Subscription, Lagged> {
+        self.0.publisher.subscribe_after(version, selectors)
     }
 
     /// Runs `body` on the latest view and returns once its writes are durable on a majority and

@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod command;
 pub(crate) mod decode;
+pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod node_index;
 pub(crate) mod object;

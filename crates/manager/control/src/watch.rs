@@ -93,11 +93,14 @@ fn watch(
     request: WatchRequest,
     client: Option<ApiClient>,
 ) -> impl Stream<Item = Result<WatchMessage, Status>> + Send + use<> {
+    let scope = service_scope(&request.selectors);
+    let selectors: Vec<Selector> = request.selectors.into_iter().map(to_store_selector).collect();
+
     let mut resync = false;
     let subscription = match request.resume_from {
         // 0 means that the client does not resume an earlier watch.
         0 => store.subscribe(),
-        version => store.subscribe_after(version).unwrap_or_else(|Lagged| {
+        version => store.subscribe_after(version, selectors.clone()).unwrap_or_else(|Lagged| {
             resync = true;
             store.subscribe()
         }),
@@ -105,8 +108,6 @@ fn watch(
 
     let version = subscription.version();
     let initial = Some(WatchMessage { version, resync, ..WatchMessage::default() });
-    let scope = service_scope(&request.selectors);
-    let selectors = request.selectors.into_iter().map(to_store_selector).collect();
     let watcher = Watcher {
         subscription: subscription.with_selectors(selectors),
         include_previous: request.include_previous,

@@ -147,7 +147,7 @@ pub async fn latest_snapshot(dir: PathBuf) -> Option<SnapshotFile> {
 /// `version`. Such a change must not cause another snapshot, whose upload would change the status
 /// again.
 fn is_unchanged_since(store: &Store, version: u64) -> bool {
-    let Ok(mut commits) = store.subscribe_after(version) else { return false };
+    let Ok(mut commits) = store.subscribe_after(version, Vec::new()) else { return false };
     loop {
         match commits.try_next() {
             Ok(Some(commit)) if commit.changes.iter().all(is_status_change) => {}

@@ -27,7 +27,7 @@ const CHECKSUM_LEN: usize = 4;
 
 /// Page cache size. The log tail is cached above this layer, so pages are only reread for lagging
 /// followers.
-const CACHE_BYTES: usize = 4 << 20;
+const CACHE_BYTES: usize = 1 << 20;
 
 /// Expected contents of the database.
 #[derive(Clone, PartialEq, Message)]

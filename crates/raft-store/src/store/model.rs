@@ -401,7 +401,7 @@ impl Harness {
     fn check_resumed(&self, runtime: &tokio::runtime::Runtime) {
         let middle = self.commits.len() / 2;
         let Some(version) = self.commits.get(middle).map(|commit| commit.version) else { return };
-        let mut resumed = self.publisher.subscribe_after(version).unwrap();
+        let mut resumed = self.publisher.subscribe_after(version, Vec::new()).unwrap();
         for commit in &self.commits[middle + 1..] {
             assert!(Arc::ptr_eq(&runtime.block_on(resumed.next()).unwrap(), commit));
         }

@@ -289,16 +289,19 @@ async fn slow_subscriber_must_resync() {
 }
 
 #[tokio::test]
-async fn revisions_limit_the_retained_changes_of_services() {
-    for (revisions, is_retained) in [(1, true), (10, false)] {
+async fn large_objects_limit_the_retained_changes() {
+    for (size, is_retained) in [(100, true), (100_000, false)] {
         let store = Store::standalone();
         let mut subscription = store.subscribe();
-        for number in 0..600 {
-            let history = vec![swarm_api::Revision::default(); revisions];
-            let service = Service { id: format!("s{number}"), history, ..Service::default() };
-            create(&store, service).await.unwrap();
+
+        for number in 0..100 {
+            let mut secret = secret(&format!("s{number}"), "name");
+            secret.spec.get_or_insert_default().data = vec![0; size];
+            create(&store, secret.clone()).await.unwrap();
+            store.transact(UnixTime::EPOCH, |tx| tx.remove::<Secret>(secret.id())).await.unwrap();
         }
-        assert_eq!(subscription.try_next().is_ok(), is_retained, "{revisions} revisions");
+
+        assert_eq!(subscription.try_next().is_ok(), is_retained, "{size} bytes");
     }
 }
 
@@ -317,18 +320,22 @@ async fn subscription_resumes_from_retained_version() {
     for n in 1..=3 {
         create(&store, Task { id: format!("t{n}"), ..Task::default() }).await.unwrap();
     }
-    let mut subscription = store.subscribe_after(1).unwrap();
+    let mut subscription = store.subscribe_after(1, Vec::new()).unwrap();
     assert_eq!(subscription.view().version(), 3);
     assert_eq!(subscription.next().await.unwrap().version, 2);
     assert_eq!(subscription.next().await.unwrap().version, 3);
     create(&store, secret("s1", "a")).await.unwrap();
     assert_eq!(subscription.next().await.unwrap().version, 4);
-    assert!(store.subscribe_after(9).is_err(), "future version should be rejected");
+    assert!(store.subscribe_after(9, Vec::new()).is_err(), "future version should be rejected");
     for n in 0..5000 {
         create(&store, Task { id: format!("u{n}"), ..Task::default() }).await.unwrap();
     }
-    assert!(store.subscribe_after(1).is_err(), "evicted version should be rejected");
-    assert!(store.subscribe_after(5000).is_ok());
+    assert!(store.subscribe_after(1, Vec::new()).is_err(), "evicted version should be rejected");
+    assert!(store.subscribe_after(5000, Vec::new()).is_ok());
+
+    let secrets = Selector { kind: Some(Kind::Secret), ..Selector::default() };
+    let mut subscription = store.subscribe_after(1, vec![secrets]).unwrap();
+    assert_eq!(subscription.next().await.unwrap().version, 4, "tasks should evict only tasks");
 }
 
 #[tokio::test]

@@ -1,119 +1,24 @@
 //! Publishes applied commands: the latest view to readers and the changes to subscribers.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
-use swarm_api::{Kind, Service, Task};
+use swarm_api::Kind;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::change::{Change, Commit};
+use super::history::{Buffer, History};
 use super::state::State;
 use crate::tables::selector::Selector;
 use crate::tables::view::View;
-
-/// Number of changes retained for lagging and resuming subscribers. Each change holds the previous
-/// object, which totals about 10 MB with large tasks.
-const MAX_BUFFERED_CHANGES: usize = 4096;
-/// Number of service revisions in the retained changes, at about 3 kB each. Every version of a
-/// service holds up to ten, so the limit on changes alone would allow 150 MB.
-const MAX_BUFFERED_REVISIONS: usize = 5120;
-/// Number of changes that the buffer without tasks retains even after the buffer of all changes has
-/// evicted them. The number is smaller than `MAX_BUFFERED_CHANGES`, because these objects can be
-/// large.
-const MIN_BUFFERED_WITHOUT_TASKS: usize = 512;
 
 /// Error for a subscriber that missed commits and must restart from a full view with
 /// [`Subscription::resync`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("subscriber fell behind and must resynchronize")]
 pub struct Lagged;
-
-/// Selects the buffer of [`History`] that a subscriber reads.
-#[derive(Clone, Copy, PartialEq)]
-enum Buffer {
-    All,
-    WithoutTasks,
-}
-
-/// Recent commits. A second buffer omits tasks, so that a large deployment does not evict the
-/// changes to other objects.
-#[derive(Default)]
-struct History {
-    all: RecentCommits,
-    without_tasks: RecentCommits,
-}
-
-impl History {
-    fn push(&mut self, commit: Arc<Commit>) {
-        let others = commit.changes.iter().filter(|change| change.object::<Task>().is_none());
-        let changes: Vec<Change> = others.cloned().collect();
-        if !changes.is_empty() {
-            self.without_tasks.push(Arc::new(Commit { version: commit.version, changes }));
-        }
-
-        self.all.push(commit);
-        let any_version = u64::MAX;
-        self.all.evict(MAX_BUFFERED_CHANGES, any_version);
-
-        // Both buffers share their objects, so evicting a commit that `all` still has would free no
-        // memory. Therefore evict only up to the version that `all` has evicted.
-        self.without_tasks.evict(MIN_BUFFERED_WITHOUT_TASKS, self.all.evicted_version);
-    }
-}
-
-/// Buffer of recent commits.
-#[derive(Default)]
-struct RecentCommits {
-    commits: VecDeque<Arc<Commit>>,
-    change_count: usize,
-    revision_count: usize,
-    /// Commits up to this version may be missing.
-    evicted_version: u64,
-}
-
-impl RecentCommits {
-    /// Creates an empty buffer that lacks the commits up to `version`.
-    fn starting_after(version: u64) -> Self {
-        Self { evicted_version: version, ..Self::default() }
-    }
-
-    fn push(&mut self, commit: Arc<Commit>) {
-        self.change_count += commit.changes.len();
-        self.revision_count += count_revisions(&commit);
-        self.commits.push_back(commit);
-    }
-
-    /// Removes the oldest commits up to `max_version` while there are more than `limit` changes, or
-    /// too many revisions. Keeps the latest commit.
-    fn evict(&mut self, limit: usize, max_version: u64) {
-        while (self.change_count > limit || self.revision_count > MAX_BUFFERED_REVISIONS)
-            && self.commits.len() > 1
-        {
-            let Some(oldest) = self.commits.pop_front_if(|c| c.version <= max_version) else {
-                break;
-            };
-            self.change_count -= oldest.changes.len();
-            self.revision_count -= count_revisions(&oldest);
-            self.evicted_version = oldest.version;
-        }
-    }
-
-    /// Returns the first commit after `version`, if one exists yet.
-    fn first_after(&self, version: u64) -> Result<Option<&Arc<Commit>>, Lagged> {
-        if version < self.evicted_version {
-            return Err(Lagged);
-        }
-        let next = self.commits.partition_point(|commit| commit.version <= version);
-        Ok(self.commits.get(next))
-    }
-}
-
-fn count_revisions(commit: &Commit) -> usize {
-    let services = commit.changes.iter().filter_map(Change::object::<Service>);
-    services.map(|service| service.history.len()).sum()
-}
 
 /// Holds the latest view and recent commits of a store, and notifies subscribers.
 pub(crate) struct Publisher {
@@ -142,7 +47,7 @@ impl Publisher {
         {
             let mut recent = self.recent();
             self.current.store(state);
-            recent.push(Arc::new(commit));
+            recent.push(Arc::new(commit), Instant::now());
         }
         self.notifier.send_modify(|count| *count += 1);
     }
@@ -157,10 +62,7 @@ impl Publisher {
     pub(crate) fn replace_state(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
-            *recent = History {
-                all: RecentCommits::starting_after(state.version),
-                without_tasks: RecentCommits::starting_after(state.version),
-            };
+            *recent = History::starting_after(state.version);
             self.current.store(state);
         }
         self.notifier.send_modify(|count| *count += 1);
@@ -183,7 +85,11 @@ impl Publisher {
         }
     }
 
-    pub(crate) fn subscribe_after(self: &Arc<Self>, cursor: u64) -> Result<Subscription, Lagged> {
+    pub(crate) fn subscribe_after(
+        self: &Arc<Self>,
+        cursor: u64,
+        selectors: Vec<Selector>,
+    ) -> Result<Subscription, Lagged> {
         let recent = self.recent();
         let view = self.view();
         // A version ahead of the local view was read from another replica.
@@ -191,8 +97,9 @@ impl Publisher {
             return Err(Lagged);
         }
 
-        recent.all.first_after(cursor)?;
-        Ok(self.subscription(view, cursor))
+        let subscription = self.subscription(view, cursor).with_selectors(selectors);
+        recent.buffer(subscription.required_buffer()).first_after(cursor)?;
+        Ok(subscription)
     }
 }
 
@@ -304,15 +211,10 @@ impl Subscription {
     /// Returns the first commit after the cursor, and advances the view if there is no later one.
     fn take_next(&mut self, buffer: Buffer) -> Result<Option<Arc<Commit>>, Lagged> {
         let history = self.publisher.recent();
-        let recent = match buffer {
-            Buffer::All => &history.all,
-            Buffer::WithoutTasks => &history.without_tasks,
-        };
+        let recent = history.buffer(buffer);
         let next = recent.first_after(self.cursor)?.cloned();
 
-        let is_last = next.as_ref().is_some_and(|commit| {
-            recent.commits.back().is_some_and(|last| last.version == commit.version)
-        });
+        let is_last = next.as_ref().is_some_and(|commit| recent.ends_with(commit));
         // If there is nothing to yield, any newer commits changed only tasks. The view must advance
         // past them too, or it would keep the old tasks in memory.
         let has_skipped = buffer == Buffer::WithoutTasks && next.is_none();

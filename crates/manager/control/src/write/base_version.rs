@@ -4,7 +4,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::{Cluster, Config, Network, Node, Secret, Service, Version};
-use swarm_raft_store::{Store, View};
+use swarm_raft_store::{Selector, Store, View};
 
 use crate::context::ControlContext;
 
@@ -71,7 +71,8 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
     }
 
     // Replay the commits since the client's read, up to the one that last wrote the object.
-    let Ok(mut commits) = store.subscribe_after(base_version) else { return false };
+    let selector = Selector { kind: Some(T::KIND), ..Selector::default() };
+    let Ok(mut commits) = store.subscribe_after(base_version, vec![selector]) else { return false };
     while let Ok(Some(commit)) = commits.try_next() {
         for change in &commit.changes {
             let Some(new) = change.object::<T>() else { continue };
