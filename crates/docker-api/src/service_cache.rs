@@ -8,12 +8,19 @@ use parking_lot::Mutex;
 use swarm_api::Service;
 use swarm_api::object::Stored;
 
-/// Maximum number of cache entries. Each entry is about 2 KB.
-const MAX_ENTRIES: usize = 5_000;
+/// Maximum size of the cached JSON in bytes. A typical service has about 2 KB.
+const MAX_BYTES: usize = 10 << 20;
 
 /// Serialized services, keyed by ID. Clones share the same cache.
 #[derive(Debug, Clone, Default)]
-pub struct ServiceCache(Arc<Mutex<HashMap<String, Entry>>>);
+pub struct ServiceCache(Arc<Mutex<Entries>>);
+
+#[derive(Debug, Default)]
+struct Entries {
+    by_id: HashMap<String, Entry>,
+    /// Total size of their JSON.
+    bytes: usize,
+}
 
 #[derive(Debug)]
 struct Entry {
@@ -26,20 +33,24 @@ impl ServiceCache {
     /// Returns the cached JSON for `service`. Only the ID and version of `service` are used.
     pub fn get(&self, service: &Service) -> Option<Arc<str>> {
         let entries = self.0.lock();
-        let entry = entries.get(&service.id).filter(|entry| entry.version == service.version())?;
-        Some(entry.json.clone())
+        let entry = entries.by_id.get(&service.id)?;
+        (entry.version == service.version()).then(|| entry.json.clone())
     }
 
     /// Caches the JSON for `service`.
     pub fn insert(&self, service: &Service, json: &Arc<str>) {
         let mut entries = self.0.lock();
-        if entries.len() >= MAX_ENTRIES {
+        if entries.bytes + json.len() > MAX_BYTES {
             // Either most entries belong to removed services, or there are too many services to
             // cache.
-            entries.clear();
+            *entries = Entries::default();
         }
+
         let entry = Entry { version: service.version(), json: json.clone() };
-        entries.insert(service.id.clone(), entry);
+        entries.bytes += json.len();
+        if let Some(replaced) = entries.by_id.insert(service.id.clone(), entry) {
+            entries.bytes -= replaced.json.len();
+        }
     }
 }
 
@@ -64,10 +75,16 @@ mod tests {
     #[test]
     fn cache_is_cleared_when_full() {
         let cache = ServiceCache::default();
-        for number in 0..=MAX_ENTRIES {
-            let service = Service { id: number.to_string(), ..Service::default() };
-            cache.insert(&service, &"".into());
+        let json = "x".repeat(MAX_BYTES / 2).into();
+        let service = |id: &str| Service { id: id.into(), ..Service::default() };
+
+        for id in ["a", "a", "b"] {
+            cache.insert(&service(id), &json);
         }
-        assert_eq!(cache.0.lock().len(), 1);
+        assert!(cache.get(&service("a")).is_some());
+
+        cache.insert(&service("c"), &json);
+        assert!(cache.get(&service("a")).is_none());
+        assert!(cache.get(&service("c")).is_some());
     }
 }
