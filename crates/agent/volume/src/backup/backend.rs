@@ -80,14 +80,15 @@ impl Backend {
     }
 
     /// Fails the job if its lock is gone. A host whose clock is ahead takes it for stale, and may
-    /// then have pruned the data of this job.
+    /// then have pruned the data of this job. If the lock cannot be read, only this call fails.
     pub fn check_lock_exists(&self) -> Result<()> {
         // The guard keeps a refresh from replacing the file during the read.
         let guard = self.lock_path.lock();
         let Some(path) = guard.as_deref() else { return Ok(()) };
 
-        // A store that fails is reported by the write or removal that follows.
-        let Ok(None) = self.store.read(path, None) else { return Ok(()) };
+        if self.store.read(path, None)?.is_some() {
+            return Ok(());
+        }
 
         self.fail(other(
             "another process has removed the lock on the backup repository: check the clocks of \

@@ -129,8 +129,9 @@ fn remove(files: &Files, ids: &[Id]) -> Result<()> {
 /// lease ends the job. `ids` are the lock files that have not been removed.
 fn refresh(files: &Files, mode: Mode, ids: &mut Vec<Id>, finished: &Receiver<()>) {
     while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        // A new lock would hide that another process has removed the old one.
         if files.backend.check_lock_exists().is_err() {
-            return;
+            continue;
         }
 
         if let Ok(new_id) = write(files, mode) {
@@ -246,13 +247,35 @@ mod tests {
             assert!(nest(outer, inner).unwrap_err().message.contains("is locked by PID"));
         }
         assert_eq!(files.backend.store.list(LOCK_DIR).unwrap(), []);
+    }
 
-        // A directory in the place of the lock cannot be removed like a file.
-        let unlocked = with_lock(&files, Mode::Shared, || {
+    #[test]
+    fn work_fails_if_its_lock_cannot_be_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = create_repository(dir.path());
+
+        // A directory in the place of the lock can be neither read nor removed like a file.
+        let damage_lock = || {
             let lock = dir.path().join(path(files.backend.store.list(LOCK_DIR)?[0].0));
-            std::fs::remove_file(&lock).and_then(|()| std::fs::create_dir(&lock)).map_err(other)
-        });
-        assert!(unlocked.unwrap().removal.unwrap_err().message.contains("remains locked"));
+            std::fs::remove_file(&lock).map_err(other)?;
+            std::fs::create_dir(&lock).map_err(other)?;
+            // On some filesystems, an empty directory has no bytes that could fail to be read.
+            std::fs::write(lock.join("entry"), "").map_err(other)
+        };
+
+        let error = with_lock(&files, Mode::Shared, damage_lock).unwrap_err();
+        assert!(error.message.contains("failed to read"), "{error}");
+    }
+
+    #[test]
+    fn failed_removal_says_that_the_lock_remains() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = create_repository(dir.path());
+        let id = Id::random();
+        std::fs::create_dir_all(dir.path().join(path(id))).unwrap();
+
+        let error = remove(&files, &[id]).unwrap_err();
+        assert!(error.message.contains("remains locked"), "{error}");
     }
 
     #[test]
