@@ -39,7 +39,8 @@ pub async fn create(
     check_stacks(&request)?;
 
     let id = context.nth_new_id(0);
-    let now = context.clock.system_time();
+    // After a backward step of the clock, clients expire by the later of both times.
+    let now = context.clock.system_time() + context.clock.lag();
     let added = context.write_idempotent(|tx| add_client(tx, &id, &request, validity, now)).await?;
     let mut response = match added {
         Some(response) => response,

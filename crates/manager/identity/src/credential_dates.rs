@@ -79,27 +79,27 @@ fn corrected(view: &View, clock: &Clock) -> Option<Cluster> {
         correct(&mut token.created_at, &mut token.expires_at, latest);
     }
 
-    expire(&mut cluster, clock);
+    expire(&mut cluster, clock.accepted_time());
     (cluster != *stored).then_some(cluster)
 }
 
-/// Ends the expired credentials. That is permanent, so a recent forward step does not count.
-fn expire(cluster: &mut Cluster, clock: &Clock) {
-    let has_passed = |expires_at: Option<Timestamp>, now: UnixTime| {
-        expires_at.is_some_and(|time| UnixTime::from(time) <= now)
-    };
-
-    // Unlike a token, a client is dated by the current clock even if that has just stepped back.
+/// Ends the expired credentials. `now` must exclude the recent steps of the clock: a forward one
+/// would end good credentials permanently, and a backward one would extend them.
+fn expire(cluster: &mut Cluster, now: UnixTime) {
     for client in &mut cluster.api_clients {
-        client.expired |= has_passed(client.expires_at, clock.retention_time());
+        client.expired |= has_passed(client.expires_at, now);
     }
 
     // The record remains as that of a revoked token, because `node add` reads which node has used it.
     for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
-        if has_passed(token.expires_at, clock.accepted_time()) {
+        if has_passed(token.expires_at, now) {
             token.expires_at = None;
         }
     }
+}
+
+fn has_passed(time: Option<Timestamp>, now: UnixTime) -> bool {
+    time.is_some_and(|time| UnixTime::from(time) <= now)
 }
 
 fn correct(created_at: &mut Option<Timestamp>, expires_at: &mut Option<Timestamp>, now: UnixTime) {
@@ -169,6 +169,17 @@ mod tests {
 
         clock.resume(Clock::system().checkpoint());
         assert!(corrected(&store.view(), &clock).is_none());
+    }
+
+    #[tokio::test]
+    async fn clock_that_steps_back_extends_no_credentials() {
+        let store = store_with_credentials(UnixTime::from(SystemTime::now()) - DAY * 2).await;
+        let clock = Clock::with_steps(|| SystemTime::now() - DAY * 3 / 2);
+        clock.resume(Clock::system().checkpoint());
+
+        let cluster = corrected(&store.view(), &clock).unwrap();
+        assert!(cluster.api_clients[0].expired);
+        assert!(cluster.root_ca.unwrap().temporary_tokens[0].expires_at.is_none());
     }
 
     #[tokio::test]
