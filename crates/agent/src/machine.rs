@@ -17,6 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use prost::Message;
 use swarm_api::{Machine, Task, TaskState};
+use swarm_disk::checksum;
 use swarm_rpc::StateVersion;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -140,7 +141,7 @@ impl LocalMachine {
 
         while versions.changed().await.is_ok() {
             let Some(version) = *versions.borrow_and_update() else { continue };
-            let content = append_checksum(&version.encode_to_vec());
+            let content = checksum::append(&version.encode_to_vec());
             if let Err(error) = self.write(VERSION_FILE, content).await {
                 tracing::debug!(%error, "failed to store the version of the cluster state");
             }
@@ -152,7 +153,7 @@ impl LocalMachine {
     async fn write_next_stamp(&self, minimum: u64) -> io::Result<()> {
         let next = self.stamp().saturating_add(1).max(minimum);
 
-        self.write(STAMP_FILE, append_checksum(&next.to_le_bytes())).await?;
+        self.write(STAMP_FILE, checksum::append(&next.to_le_bytes())).await?;
         self.stamp.send_replace(next);
         Ok(())
     }
@@ -196,23 +197,12 @@ fn load_boot_id(path: &Path) -> io::Result<String> {
     Ok(id)
 }
 
-/// Appends a checksum, so that damage is not mistaken for a value from another time.
-fn append_checksum(content: &[u8]) -> Vec<u8> {
-    [content, &crc32fast::hash(content).to_le_bytes()].concat()
-}
-
-/// Returns the content without its checksum, or `None` if it is damaged.
-fn strip_checksum(bytes: &[u8]) -> Option<&[u8]> {
-    let (content, checksum) = bytes.split_last_chunk()?;
-    (crc32fast::hash(content) == u32::from_le_bytes(*checksum)).then_some(content)
-}
-
 fn decode_stamp(bytes: &[u8]) -> Option<u64> {
-    strip_checksum(bytes)?.try_into().ok().map(u64::from_le_bytes)
+    checksum::strip(bytes)?.try_into().ok().map(u64::from_le_bytes)
 }
 
 fn decode_version(bytes: &[u8]) -> Option<StateVersion> {
-    StateVersion::decode(strip_checksum(bytes)?).ok()
+    StateVersion::decode(checksum::strip(bytes)?).ok()
 }
 
 #[cfg(test)]
@@ -297,7 +287,7 @@ mod tests {
 
     #[test]
     fn damaged_stamp_is_unknown() {
-        let mut bytes = append_checksum(&7_u64.to_le_bytes());
+        let mut bytes = checksum::append(&7_u64.to_le_bytes());
         assert_eq!(decode_stamp(&bytes), Some(7));
         assert_eq!(decode_stamp(&bytes[..9]), None);
         bytes[0] = 6;

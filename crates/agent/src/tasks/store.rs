@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use prost::Message;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Task, TaskStatus};
-use swarm_disk::is_full as is_disk_full;
+use swarm_disk::{checksum, is_full as is_disk_full};
 
 /// Delay before retrying a write that failed because the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -84,7 +84,10 @@ impl TaskStore {
     /// Queues a write of the task with its latest status.
     pub fn save(&self, task: &Task, status: &TaskStatus) {
         let entry = Task { status: Some(status.clone()), ..task.clone() };
-        self.enqueue(task.id(), RecordChange::Write(entry.encode_to_vec()));
+        self.enqueue(
+            task.id(),
+            RecordChange::Write(checksum::prepend_field(&entry.encode_to_vec())),
+        );
     }
 
     /// Queues the deletion of a task's record.
@@ -237,14 +240,14 @@ fn write_each(
 
 /// Reads a task record. The file name must match the task ID.
 fn read_record(path: &Path) -> io::Result<Task> {
-    let task = Task::decode(fs::read(path)?.as_slice())?;
-    let name_matches = path.file_stem().is_some_and(|name| name == task.id.as_str());
-    // A truncated record may still decode without its trailing fields.
-    if !name_matches || task.status.is_none() {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "record is truncated or belongs to another task",
-        ));
+    let invalid = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
+
+    let stored = fs::read(path)?;
+    let content = checksum::strip_field(&stored).ok_or_else(|| invalid("record is damaged"))?;
+    let task = Task::decode(content)?;
+
+    if path.file_stem().is_none_or(|name| name != task.id.as_str()) {
+        return Err(invalid("record belongs to another task"));
     }
     Ok(task)
 }
@@ -307,6 +310,23 @@ mod tests {
         fs::remove_file(path("t4.task")).unwrap();
         assert_eq!(ids(&store), ["t1"]);
         assert!(path("t2.corrupt").exists() && path("t3.corrupt").exists());
+    }
+
+    #[test]
+    fn record_with_a_changed_byte_is_not_loaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = TaskStore::open(dir.path()).unwrap();
+        store.save(&task_with_id("t1"), &TaskStatus::default());
+        assert_eq!(ids(&store), ["t1"]);
+
+        // The record still decodes, but names another service.
+        let path = dir.path().join("t1.task");
+        let mut contents = fs::read(&path).unwrap();
+        let position = contents.iter().position(|byte| *byte == b's').unwrap();
+        contents[position] = b'r';
+        fs::write(&path, contents).unwrap();
+
+        assert!(ids(&store).is_empty());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::path::Path;
 use prost::Message;
 use swarm_api::id::Id;
 use swarm_api::{Node, PeerAssignment, RecentNode, RecentNodes};
+use swarm_disk::checksum;
 use tokio::task::spawn_blocking;
 
 use super::context::Context;
@@ -91,7 +92,10 @@ fn to_recent_node(peer: &PeerAssignment) -> RecentNode {
 async fn read(dir: &Path) -> io::Result<RecentNodes> {
     let path = dir.join(FILE_NAME);
     match spawn_blocking(move || std::fs::read(path)).await? {
-        Ok(bytes) => RecentNodes::decode(bytes.as_slice()).map_err(io::Error::other),
+        Ok(bytes) => {
+            let message = checksum::strip_field(&bytes).ok_or(ErrorKind::InvalidData)?;
+            Ok(RecentNodes::decode(message)?)
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(RecentNodes::default()),
         Err(error) => Err(error),
     }
@@ -99,7 +103,7 @@ async fn read(dir: &Path) -> io::Result<RecentNodes> {
 
 async fn write(dir: &Path, recent: &RecentNodes) -> io::Result<()> {
     let path = dir.join(FILE_NAME);
-    let bytes = recent.encode_to_vec();
+    let bytes = checksum::prepend_field(&recent.encode_to_vec());
     spawn_blocking(move || swarm_disk::write_atomic(&path, 0o600, &bytes).map(drop)).await?
 }
 

@@ -3,13 +3,14 @@
 //! - Free space measurement, and the pressure levels at which images, logs and new objects are
 //!   rejected.
 //! - Reserved space for writes that must succeed on a full disk.
-//! - Atomic file replacement, and removal of untrusted directory trees.
+//! - Atomic file replacement, checksums, and removal of untrusted directory trees.
 //!
 //! This crate does not enforce the levels; callers check for free space before writing. All
 //! functions are blocking.
 #![forbid(unsafe_code)]
 
 mod atomic_write;
+pub mod checksum;
 mod exhaustion;
 #[cfg(any(test, feature = "power-loss"))]
 mod power_loss;

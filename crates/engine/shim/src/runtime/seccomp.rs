@@ -11,6 +11,7 @@ use std::io::{self, Read, Seek, Write};
 use libseccomp::ScmpSyscall;
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext};
 use rustix::fs::{MemfdFlags, memfd_create};
+use swarm_disk::checksum;
 
 use self::bpf::{ARCH_OFFSET, AUDIT_ARCH_I386, Instruction, SYSCALL_NR_OFFSET};
 use super::capabilities;
@@ -37,30 +38,19 @@ pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, Operatio
         SeccompFilter::Custom(name) => format!("{name}-{mask:010x}-{CACHE_VERSION}.bpf"),
     };
 
+    // The kernel rejects only some damaged programs, and the others could allow the wrong calls.
     let path = plan.seccomp_dir.join(name);
-    if let Some(bpf) = fs::read(&path).ok().and_then(|content| strip_checksum(&content)) {
-        return Ok(bpf);
+    let cached = fs::read(&path).unwrap_or_default();
+    if let Some(bpf) = checksum::strip(&cached) {
+        return Ok(bpf.to_vec());
     }
 
     let bpf =
         export(|file| compile(plan, caps, file)).context("failed to compile seccomp filter")?;
     // If the file cannot be written, as on a full disk, the next container compiles it again.
     let _ = fs::create_dir_all(&plan.seccomp_dir)
-        .and_then(|()| swarm_disk::write_atomic(&path, 0o600, &with_checksum(&bpf)));
+        .and_then(|()| swarm_disk::write_atomic(&path, 0o600, &checksum::append(&bpf)));
     Ok(bpf)
-}
-
-/// Returns the content of a cache file: the program, followed by its CRC-32. The kernel rejects
-/// only some damaged programs, and the others could allow or deny the wrong calls.
-fn with_checksum(bpf: &[u8]) -> Vec<u8> {
-    [bpf, crc32fast::hash(bpf).to_le_bytes().as_slice()].concat()
-}
-
-/// Returns the program in a cache file, or `None` if the file is damaged.
-fn strip_checksum(content: &[u8]) -> Option<Vec<u8>> {
-    let (bpf, checksum) = content.split_last_chunk::<4>()?;
-    let is_intact = !bpf.is_empty() && crc32fast::hash(bpf).to_le_bytes() == *checksum;
-    is_intact.then(|| bpf.to_vec())
 }
 
 /// Returns what `write` writes. libseccomp can export a program only to a file.
@@ -192,20 +182,6 @@ mod tests {
     fn arguments() -> impl Iterator<Item = (u32, u32)> {
         let flags = (6..32).map(|bit| 1 << bit).chain([0x2_0008, u32::MAX]);
         (0..48).chain(flags).map(|low| (low, 0)).chain([(2, 1), (40, 1), (u32::MAX, u32::MAX)])
-    }
-
-    #[test]
-    fn damaged_cache_file_is_not_used() {
-        let program = bpf::encode(NOTIFY_SOCKETCALL);
-        let mut content = with_checksum(&program);
-        assert_eq!(strip_checksum(&content), Some(program));
-
-        for len in 0..content.len() {
-            assert_eq!(strip_checksum(&content[..len]), None, "{len}");
-        }
-        assert_eq!(strip_checksum(&[0; 4]), None);
-        content[9] ^= 1;
-        assert_eq!(strip_checksum(&content), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use prost::Message;
 use swarm_api::time::UnixTime;
 use swarm_api::{EvidenceCache, ImageEvidence};
+use swarm_disk::checksum;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 /// Maximum number of entries. The one that was verified first is evicted.
@@ -39,7 +40,7 @@ impl Cache {
         content.entries.insert(key, evidence);
 
         let path = self.path.clone();
-        let bytes = content.encode_to_vec();
+        let bytes = checksum::prepend_field(&content.encode_to_vec());
         let result = tokio::task::spawn_blocking(move || {
             swarm_disk::write_atomic(&path, 0o600, &bytes).map(drop)
         })
@@ -54,7 +55,8 @@ impl Cache {
         let mut content = self.content.lock().await;
         if content.is_none() {
             let bytes = tokio::fs::read(&self.path).await.unwrap_or_default();
-            *content = EvidenceCache::decode(bytes.as_slice()).ok();
+            *content =
+                checksum::strip_field(&bytes).and_then(|bytes| EvidenceCache::decode(bytes).ok());
         }
 
         MutexGuard::map(content, |content| content.get_or_insert_default())
@@ -87,13 +89,29 @@ mod tests {
             ..ImageEvidence::default()
         };
         let entries = (0..MAX_ENTRIES).map(|n| (n.to_string(), evidence(MAX_ENTRIES - n)));
-        std::fs::write(&path, EvidenceCache { entries: entries.collect() }.encode_to_vec())
-            .unwrap();
+        let content = EvidenceCache { entries: entries.collect() }.encode_to_vec();
+        std::fs::write(&path, checksum::prepend_field(&content)).unwrap();
         Cache::new(path.clone()).insert("new".into(), evidence(0)).await;
 
         let cache = Cache::new(path);
         assert_eq!(cache.get("new").await, Some(evidence(0)));
         assert_eq!(cache.get("0").await, Some(evidence(MAX_ENTRIES)));
         assert_eq!(cache.get(&(MAX_ENTRIES - 1).to_string()).await, None);
+    }
+
+    #[tokio::test]
+    async fn damaged_file_has_no_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cache");
+        let evidence = ImageEvidence { digest: "sha256:aa".into(), ..ImageEvidence::default() };
+        Cache::new(path.clone()).insert("image".into(), evidence).await;
+
+        // The file still decodes, but has the evidence of another digest.
+        let mut contents = std::fs::read(&path).unwrap();
+        let position = contents.windows(2).position(|bytes| bytes == b"aa").unwrap();
+        contents[position] = b'b';
+        std::fs::write(&path, contents).unwrap();
+
+        assert_eq!(Cache::new(path).get("image").await, None);
     }
 }

@@ -9,6 +9,7 @@ use prost::Message;
 use swarm_agent::session_state::SessionState;
 use swarm_api::trust::ANY_IMAGE;
 use swarm_api::{NodeTrustPolicy, TrustPolicy, TrustRule};
+use swarm_disk::checksum;
 use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 
@@ -91,13 +92,13 @@ impl PolicyStore {
     }
 
     async fn write(&self, policy: Option<NodeTrustPolicy>) -> io::Result<()> {
-        let dir = self.location.dir.clone();
         let path = path(&self.location);
 
         tokio::task::spawn_blocking(move || match policy {
-            Some(policy) => swarm_disk::with_reserved_space(&dir, || {
-                swarm_disk::write_atomic(&path, 0o600, &policy.encode_to_vec()).map(drop)
-            }),
+            Some(policy) => {
+                let content = checksum::prepend_field(&policy.encode_to_vec());
+                swarm_disk::write_atomic(&path, 0o600, &content).map(drop)
+            }
             None if path.exists() => std::fs::remove_file(&path),
             None => Ok(()),
         })
@@ -115,7 +116,9 @@ fn with_rules(message: &SessionMessage) -> Option<NodeTrustPolicy> {
 }
 
 fn decode(bytes: &[u8]) -> io::Result<NodeTrustPolicy> {
-    let policy = NodeTrustPolicy::decode(bytes).ok().filter(|policy| policy.evaluator().is_some());
+    let policy =
+        checksum::strip_field(bytes).and_then(|content| NodeTrustPolicy::decode(content).ok());
+    let policy = policy.filter(|policy| policy.evaluator().is_some());
     policy.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is corrupt"))
 }
 
@@ -147,6 +150,13 @@ mod tests {
         let session = watch::channel(state).1;
         Arc::new(PolicyStore::open(location.clone(), session).await).persist_changes().await;
         assert_eq!(open().await.current(), Some(policy));
+
+        // The file still decodes, but its only rule no longer matches all images.
+        let mut contents = std::fs::read(path(&location)).unwrap();
+        let position = contents.iter().position(|byte| *byte == b'*').unwrap();
+        contents[position] = b'j';
+        std::fs::write(path(&location), contents).unwrap();
+        assert_eq!(open().await.current(), Some(deny_all()));
 
         std::fs::write(path(&location), "").unwrap();
         let store = open().await;
