@@ -11,11 +11,12 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use swarm_api::id::Id;
-use swarm_api::{EndpointAssignment, Node, PortConfig, PortHandover, Protocol};
+use swarm_api::{EndpointAssignment, Node, PeerAssignment, PortConfig, PortHandover, Protocol};
 use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::tunnels::{DATA_PATH_DOWN, PATH_DOWN};
 use super::{Doctor, policy};
 use crate::assignment::Assignments;
 
@@ -81,10 +82,14 @@ async fn check(node: &Doctor) -> Report {
 
     // The last task of a service can have stopped during an attempt.
     let still_expected = current_ports(node);
+    let assignments = node.current_assignments();
+    let dead_peers = node.networks.dead_paths(&assignments).peers;
+
     for (port, reason) in outcomes.into_iter().flatten() {
         if !still_expected.contains(&port) {
             continue;
         }
+        let dead_peer = explaining_peer(&port, &assignments, &dead_peers);
         let PublishedPort { addr, node_name, service, target_port } = port;
 
         let cause = format!("published port {addr} of {node_name}: {reason}");
@@ -92,10 +97,31 @@ async fn check(node: &Doctor) -> Report {
             "check that the tasks listen on port {target_port} on all addresses and that no \
              firewall blocks the port"
         );
-        report.add(&PUBLISHED_PORT_UNREACHABLE, Object::named("service", service), cause, remedy);
+        let object = Object::named("service", service);
+        let entry = report.add(&PUBLISHED_PORT_UNREACHABLE, object, cause, remedy);
+        if let Some(peer) = dead_peer {
+            entry.caused_by(&PATH_DOWN, &peer.id).caused_by(&DATA_PATH_DOWN, "");
+        }
     }
 
     report
+}
+
+/// Returns one of the `dead_peers` if they have all ready tasks behind `port`. The port then fails
+/// on every other node, although neither the tasks nor that node's firewall are at fault.
+fn explaining_peer<'a>(
+    port: &PublishedPort,
+    assignments: &Assignments,
+    dead_peers: &[&'a PeerAssignment],
+) -> Option<&'a PeerAssignment> {
+    let endpoints = assignments.endpoints.values().filter(|e| e.service_name == port.service);
+    let backends = endpoints.flat_map(|endpoint| &endpoint.backends);
+
+    let mut explanation = None;
+    for backend in backends.filter(|backend| backend.ready) {
+        explanation = Some(*dead_peers.iter().find(|peer| peer.id == backend.node_id)?);
+    }
+    explanation
 }
 
 /// Returns the ports expected to be open, which belong to services with at least one ready task.
@@ -183,7 +209,7 @@ fn published_port(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_api::{Backend, PeerAssignment};
+    use swarm_api::Backend;
 
     fn assignments(port: PortConfig, ready: bool) -> Assignments {
         let backend = Backend { node_id: "b".into(), ready, ..Backend::default() };
@@ -241,5 +267,22 @@ mod tests {
             let port = PortConfig { published: 80, target: 80, allow, ..PortConfig::default() };
             assert_eq!(checked_addrs(&assignments(port, true), "c").len(), expected);
         }
+    }
+
+    #[test]
+    fn dead_path_explains_a_failure_only_if_it_leads_to_all_tasks() {
+        let mut assignments = assignments(PortConfig { published: 80, ..Default::default() }, true);
+        let port = expected_open_ports(&assignments, Id::new("c"), "192.0.2.3").remove(0);
+        let is_explained = |assignments: &Assignments, dead_id: &str| {
+            let dead = PeerAssignment { id: dead_id.into(), ..PeerAssignment::default() };
+            explaining_peer(&port, assignments, &[&dead]).is_some()
+        };
+
+        assert!(is_explained(&assignments, "b"));
+        assert!(!is_explained(&assignments, "a"));
+
+        let endpoint = Arc::make_mut(assignments.endpoints.values_mut().next().unwrap());
+        endpoint.backends.push(Backend { node_id: "a".into(), ready: true, ..Backend::default() });
+        assert!(!is_explained(&assignments, "b"));
     }
 }
