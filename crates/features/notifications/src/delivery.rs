@@ -123,3 +123,31 @@ fn with_result(
 
     (target != *stored).then_some(target)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn forward_step_of_the_clock_drops_no_notification() {
+        let created_at = Some(UnixTime::from(SystemTime::now()).into());
+        let notification = Notification {
+            event: EventType::NodeDown.into(),
+            created_at,
+            ..Notification::default()
+        };
+        let target = NotificationTarget {
+            pending: vec![notification.clone()],
+            ..NotificationTarget::default()
+        };
+        let failure = Err(SendError::Unavailable("connection refused".into()));
+
+        let clock = Clock::with_steps(|| SystemTime::now() + MAX_AGE * 2);
+        assert_eq!(with_result(&target, &notification, &failure, &clock).unwrap().dropped, 1);
+
+        clock.resume(Clock::system().checkpoint());
+        assert_eq!(with_result(&target, &notification, &failure, &clock).unwrap().dropped, 0);
+    }
+}

@@ -28,11 +28,15 @@ pub fn clock() -> Clock {
 }
 
 pub fn start_dispatcher(store: &Store) -> TestDispatcher {
+    start_dispatcher_with_clock(store, clock())
+}
+
+pub fn start_dispatcher_with_clock(store: &Store, clock: Clock) -> TestDispatcher {
     let leadership_lost = CancellationToken::new();
     let dispatcher = Dispatcher::with_managers(
         store.clone(),
         Managers::Standalone,
-        clock(),
+        clock,
         leadership_lost.clone(),
     );
     tokio::spawn(dispatcher.clone().run());

@@ -1,8 +1,14 @@
 //! Eviction is paused when most nodes fail together, and delayed while the leader is congested.
 
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use swarm_controller::clock::Clock;
 use swarm_orchestrator::EVICTION_PAUSE;
 
 use super::*;
+use crate::testing::start_dispatcher_with_clock;
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -53,6 +59,23 @@ async fn pauses_if_no_node_reaches_a_new_leader() {
     let leader = start_dispatcher(&world.store);
     let agents = [leader.open_session("a").await];
     keep_alive(&leader, &agents, 12).await;
+    assert_eq!(paused(&world), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn forward_step_of_the_clock_does_not_end_the_pause() {
+    let step = Arc::new(Mutex::new(Duration::ZERO));
+    let offset = Arc::clone(&step);
+    let clock = Clock::with_steps(move || SystemTime::now() + *offset.lock());
+
+    let world = World::new(&NODES);
+    let leader = start_dispatcher_with_clock(&world.store, clock);
+    let agents = [leader.open_session("a").await];
+    keep_alive(&leader, &agents, 12).await;
+    assert_eq!(paused(&world), 3);
+
+    *step.lock() = EVICTION_PAUSE * 100;
+    keep_alive(&leader, &agents, 5).await;
     assert_eq!(paused(&world), 3);
 }
 

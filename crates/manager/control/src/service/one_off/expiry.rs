@@ -64,3 +64,38 @@ fn is_expired(view: &View, job: &Service, now: UnixTime) -> bool {
     }
     last_change.is_some_and(|time| UnixTime::from(&time) + RETENTION <= now)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, one_off, service_spec};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn forward_step_of_the_clock_removes_no_job() {
+        let labels = [(one_off::LABEL.to_owned(), String::new())].into();
+        let spec = ServiceSpec {
+            annotations: Some(Annotations { name: "job".into(), labels }),
+            mode: Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default())),
+            ..ServiceSpec::default()
+        };
+        let job = Service { id: "s1".into(), spec: Some(spec), ..Service::default() };
+
+        let store = Store::standalone();
+        store.transact(SystemTime::now().into(), |tx| tx.create(job.clone())).await.unwrap();
+
+        let clock = Clock::with_steps(|| SystemTime::now() + RETENTION * 10);
+        let without_step = clock.checkpoint();
+        let controller = OneOffExpiry { store: store.clone(), clock: clock.clone() };
+
+        clock.resume(Clock::system().checkpoint());
+        assert!(controller.run("", true).await.is_ok());
+        assert_eq!(store.view().count::<Service>(), 1);
+
+        clock.resume(without_step);
+        assert!(controller.run("", true).await.is_ok());
+        assert_eq!(store.view().count::<Service>(), 0);
+    }
+}
