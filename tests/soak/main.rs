@@ -71,6 +71,7 @@ fn main() -> ExitCode {
     let mut run = Run::new(cluster, options);
     if catch_unwind(AssertUnwindSafe(|| soak(&mut run))).is_err() {
         run.violate(report::Invariant::Progress, "the test has panicked; see above".into());
+        run.report.lock().is_aborted = true;
     }
 
     let dir = workspace().join("target/soak").join(options.seed.to_string());

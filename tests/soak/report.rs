@@ -40,6 +40,8 @@ const INVARIANTS: [(Invariant, &str); 9] = [
 #[derive(Debug, Default)]
 pub struct Report {
     pub violations: Vec<(Invariant, String)>,
+    /// Whether the run ended before all of its checks.
+    pub is_aborted: bool,
     /// Lines with the measured figures.
     pub figures: Vec<String>,
     pub events: Vec<String>,
@@ -128,6 +130,7 @@ impl fmt::Display for Report {
         for (invariant, description) in INVARIANTS {
             let violations: Vec<_> = self.violations.iter().filter(|v| v.0 == invariant).collect();
             match violations.len() {
+                0 if self.is_aborted => writeln!(f, "?     {description} (the run was aborted)")?,
                 0 => writeln!(f, "PASS  {description}")?,
                 count => writeln!(f, "FAIL  {description} (violations: {count})")?,
             }
@@ -158,5 +161,11 @@ mod tests {
         assert!(!passes(&requests[1..]));
         requests.push(Request { error: Some("status 502".into()), ..request(Kind::Https) });
         assert!(!passes(&requests));
+    }
+
+    #[test]
+    fn aborted_run_passes_no_check() {
+        assert!(Report::default().to_string().contains("PASS"));
+        assert!(!Report { is_aborted: true, ..Report::default() }.to_string().contains("PASS"));
     }
 }
