@@ -5,7 +5,7 @@
 //! - [`system`], [`peer`]: this project and Docker as systems under test.
 //! - [`requests`], [`images`], [`containers`], [`service`], [`stacks`]: the cases that run on both
 //!   systems.
-//! - [`cluster`], [`failover`]: cases for this project alone.
+//! - [`cluster`], [`failover`], [`churn`]: cases for this project alone.
 //! - [`program`]: cases that are programs of other packages.
 //! - [`netns`], [`memory`]: processes of the machine.
 //! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]:
@@ -14,6 +14,7 @@
 mod baseline;
 mod case;
 mod chart;
+mod churn;
 mod cluster;
 mod containers;
 mod failover;

@@ -12,7 +12,7 @@ use super::options::Options;
 use super::program::{Input, Program};
 use super::report::Report;
 use super::system::{Swarmd, System};
-use super::{cluster, containers, failover, images, requests, service, stacks};
+use super::{churn, cluster, containers, failover, images, requests, service, stacks};
 
 /// Parent of the scratch directory. Unlike `/tmp`, it is on a disk, and unlike the target
 /// directory, an unprivileged database server can access it.
@@ -37,6 +37,7 @@ const CASES: &[Case] = &[
     compared("cluster/stacks", "Commands, idle cost and a reboot with 100 stacks", stacks::measure),
     own("cluster/nodes", "50 daemons: [NODES] [TASKS] [IDLE_SECONDS]", cluster::measure),
     own("cluster/failover", "The leader is killed: [ROUNDS]", failover::measure),
+    own("cluster/churn", "Memory while services come and go: [CYCLES]", churn::measure),
     program(
         "cluster/fleet",
         "Three managers with simulated nodes: AGENTS TASKS",
