@@ -17,6 +17,7 @@ mod files;
 mod health;
 mod hooks;
 mod hosts_file;
+mod hung_shim;
 mod image_labels;
 mod ipc;
 mod lifecycle;

@@ -6,9 +6,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recv, recvmsg};
+use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
@@ -94,12 +93,16 @@ impl ShimCall {
         self.stream.write_all(b"\n").await
     }
 
-    /// Kills an unresponsive shim. Its PID cannot have been reused while the connection is open.
+    /// Returns the shim's PID, which cannot have been reused while the connection is open.
+    pub fn shim_pid(&self) -> Option<Pid> {
+        Pid::from_raw(self.stream.peer_cred().ok()?.pid()?)
+    }
+
+    /// Kills an unresponsive shim.
     pub fn kill_shim(&self) {
-        let shim = self.stream.peer_cred().ok().and_then(|shim| shim.pid());
-        if let Some(pid) = shim.filter(|pid| *pid > 0) {
+        if let Some(pid) = self.shim_pid() {
             // The shim may already have exited.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            let _ = kill_process(pid, Signal::KILL);
         }
     }
 

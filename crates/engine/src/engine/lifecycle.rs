@@ -150,7 +150,6 @@ impl Engine {
         *entry.record.write() = record;
         entry.exited.send_replace(false);
         entry.phase.send_replace(Phase::Created);
-        self.spawn_exit_monitor(entry.clone());
 
         let waiters = {
             let mut live = entry.live();
@@ -158,6 +157,8 @@ impl Engine {
             live.started_at = None;
             mem::take(&mut live.attach_waiters)
         };
+        self.spawn_exit_monitor(entry.clone());
+
         for waiter in waiters {
             // On failure, dropping the sender notifies the client that there is no output.
             if let Ok(call) = self.open_attach(entry).await {

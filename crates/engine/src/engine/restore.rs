@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::process::Pid;
 use swarm_shim::exit::now_nanos;
 use swarm_shim::runtime::write_exit;
 use tokio::sync::broadcast;
@@ -14,7 +15,7 @@ use tokio::task::spawn_blocking;
 use super::client::{Response, ShimCall, retry_transient, send_request};
 use super::events::{ContainerAction, ContainerEvent, emit};
 use super::oom::OomReporter;
-use super::{ContainerEntry, Engine, health};
+use super::{ContainerEntry, Engine, health, hung_shim};
 use crate::plan::file;
 use crate::spec::Owner;
 use crate::state::Record;
@@ -253,11 +254,18 @@ async fn monitor_exit(
     let report_oom = || emit(events, entry, ContainerAction::OutOfMemory);
 
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
+        let main_process = entry.live().pid.and_then(Pid::from_raw);
+        let hang = hung_shim::detect(call.shim_pid(), main_process);
+
         tokio::select! {
             // Both a response and a closed connection indicate an exit. The details are in the exit
             // file.
             _ = call.next_response() => {}
             () = entry.shim_hung.notified() => call.kill_shim(),
+            () = hang => {
+                tracing::warn!(container = entry.name(), "shim has missed the exit; killing it");
+                call.kill_shim();
+            }
             never = oom.watch(&cgroup, report_oom) => match never {},
         }
     }

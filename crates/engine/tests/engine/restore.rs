@@ -101,6 +101,25 @@ async fn stops_container_with_unresponsive_shim() {
     node.remove_all_containers().await;
 }
 
+#[tokio::test]
+#[ignore = "needs root"]
+async fn reports_an_exit_that_a_hung_shim_has_missed() {
+    let node = node().await;
+    let container = node.run(sh("sleep 1000")).await;
+    let main_process = node.engine.inspect(&container.id).unwrap().pid.unwrap();
+
+    // SAFETY: all arguments are integers, and the processes are this test's shim and container.
+    unsafe {
+        libc::kill(node.shim_pid(&container), libc::SIGSTOP);
+        libc::kill(main_process, libc::SIGKILL);
+    }
+
+    let exit = node.engine.wait(&container.id);
+    let status = tokio::time::timeout(STEP_TIMEOUT, exit).await.expect("wait timed out").unwrap();
+    assert_eq!(status.error.as_deref(), Some("its shim was killed"));
+    node.remove_all_containers().await;
+}
+
 /// Environment variable that makes the test binary run as a daemon in the given directory.
 const DAEMON_DIR_ENV: &str = "SWARM_ENGINE_TEST_DAEMON";
 

@@ -5,7 +5,7 @@
 //! - [`ipc`]: JSON messages with file descriptors on a root-only Unix socket.
 //! - [`Client`]: a control connection for a helper's [`Protocol`].
 //! - [`Supervisor`]: adopts or starts processes, reports their exit and delays restarts.
-//! - `liveness`: kills a hung process, which its owner then replaces as after a crash.
+//! - [`liveness`]: kills a hung process, which its owner then replaces as after a crash.
 //! - [`Instance`]: a single process that is reconnected or restarted on demand.
 //! - [`BinaryId`]: upgrade detection; [`socket_dir`]: the control sockets of a helper that is
 //!   upgraded by a second process.
@@ -19,7 +19,7 @@ mod binary_id;
 mod client;
 mod instance;
 pub mod ipc;
-mod liveness;
+pub mod liveness;
 pub mod socket_dir;
 pub mod socket_keeper;
 mod supervisor;

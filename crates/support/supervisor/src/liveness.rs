@@ -22,7 +22,8 @@ use crate::ipc::{receive_message, send_message};
 
 /// Time between the checks of a process that responds.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between the samples of a process that does not respond.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of samples in which no thread works, after which a process is stopped or deadlocked.
 const MAX_IDLE_SAMPLES: u32 = 5;
 /// Number of samples after which a check ends in any case.
@@ -93,14 +94,15 @@ pub(crate) fn wait_for(fd: impl AsFd, events: PollFlags, timeout: Duration) -> i
 
 /// The state of a process or of one of its threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sample {
+pub struct Sample {
     /// Whether a thread is running, or waiting for a CPU or a disk.
     is_working: bool,
     cpu_time: Duration,
 }
 
 impl Sample {
-    fn read(pid: Pid) -> io::Result<Self> {
+    /// Samples a process. Fails if it has exited.
+    pub fn read(pid: Pid) -> io::Result<Self> {
         let dir = format!("/proc/{}", pid.as_raw_nonzero());
         let stat = fs::read_to_string(format!("{dir}/stat"))?;
         let mut sample = Self::parse(&stat).ok_or(ErrorKind::InvalidData)?;
@@ -131,14 +133,16 @@ impl Sample {
 
 /// The reason why a process does not respond.
 #[derive(Debug, PartialEq, Eq)]
-enum Diagnosis {
+pub enum Diagnosis {
+    /// Stopped, deadlocked or in an endless loop.
     Hung,
+    /// Waiting for the CPU or a disk.
     Starved,
 }
 
 /// The samples since a request was sent.
 #[derive(Default)]
-struct History {
+pub struct History {
     samples: u32,
     idle_samples: u32,
     initial_cpu_time: Option<Duration>,
@@ -146,7 +150,7 @@ struct History {
 
 impl History {
     /// Adds a sample. Returns `None` if more are needed.
-    fn record(&mut self, sample: Sample) -> Option<Diagnosis> {
+    pub fn record(&mut self, sample: Sample) -> Option<Diagnosis> {
         self.samples += 1;
         self.idle_samples += u32::from(!sample.is_working);
         let initial_cpu_time = *self.initial_cpu_time.get_or_insert(sample.cpu_time);
