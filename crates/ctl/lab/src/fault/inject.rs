@@ -65,6 +65,29 @@ impl Lab {
         Ok(())
     }
 
+    /// Heals the faults of `hosts`, newest first. Other hosts keep a fault that they share with them.
+    pub fn heal_hosts(&self, hosts: &[String]) -> Result<(), LabError> {
+        let _guard = self.lock_faults()?;
+
+        let mut faults = self.faults()?;
+        for index in (0..faults.len()).rev() {
+            let fault = &mut faults[index];
+            let healed: Vec<String> = fault.hosts.extract_if(.., |h| hosts.contains(h)).collect();
+            if healed.is_empty() {
+                continue;
+            }
+
+            for host in &healed {
+                self.undo(&fault.kind, host)?;
+            }
+            if fault.hosts.is_empty() {
+                faults.remove(index);
+            }
+            self.set_faults(&faults)?;
+        }
+        Ok(())
+    }
+
     /// Returns the hosts that have the fault. Fails if the fault does not fit this lab.
     pub fn affected_hosts(&self, fault: &Fault) -> Result<Vec<String>, LabError> {
         for host in &fault.hosts {

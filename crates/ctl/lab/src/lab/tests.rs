@@ -461,9 +461,12 @@ fn network_faults_affect_only_their_hosts_and_direction() {
     assert!(lab.eventually_reaches("w1", "m1") && lab.eventually_reaches("m2", "m1"));
     assert!(!lab.reaches("w2", "m1") && !lab.reaches("m1", "m2") && !lab.reaches("w1", "m2"));
 
-    lab.heal(|fault| fault.hosts == ["m2"]).unwrap();
+    inject("loss m2,w2 1");
+    lab.heal_hosts(&["m2".into()]).unwrap();
     assert!(lab.eventually_reaches("m1", "m2"));
     assert!(!lab.reaches("w2", "m2"));
+    let remaining = ["partition w2", "loss w2 1"].map(|text| text.parse().unwrap());
+    assert_eq!(lab.faults().unwrap(), remaining);
 
     inject("loss w1 100");
     assert!(!lab.reaches("w1", "m1"));

@@ -43,7 +43,7 @@ impl HealFlags {
                 if nodes.is_empty() {
                     return Ok(lab.heal_all()?);
                 }
-                lab.heal(|fault| fault.hosts.iter().any(|host| nodes.contains(host)))?;
+                lab.heal_hosts(&nodes)?;
                 Ok(nodes.iter().try_for_each(|node| lab.reconnect(node))?)
             })
             .await
