@@ -228,3 +228,25 @@ fn daemon_replaces_the_boot_rules(cluster: &Cluster) {
         if is_replaced { Ok(()) } else { Err(rules) }
     });
 }
+
+#[test]
+#[ignore = "needs root"]
+fn worker_with_a_failed_filesystem_is_reported_and_gets_no_tasks() {
+    let cluster = Cluster::with_network(1, 1, &["--disk-size", "256"]);
+    cluster.load_busybox("m1");
+
+    // As after an I/O error, ext4 aborts its journal and rejects all writes.
+    let state_dir = cluster.state_dir("w1");
+    let mount_point = format!("$(findmnt -no TARGET -T {})", state_dir.display());
+    let abort = format!("mount -o remount,errors=remount-ro,abort {mount_point}");
+    cluster.run_on_host("w1", &abort).ok();
+
+    let diagnosis = wait_for_output(&cluster, "m1", "swarmctl doctor", "nothing can be written to");
+    assert!(diagnosis.contains("dmesg") && !diagnosis.contains("free disk space"), "{diagnosis}");
+
+    wait_for_output(&cluster, "m1", "swarmctl node ls", "nothing can be written to");
+    cluster.create_service("m1", &["--name", "s", "--replicas", "2", "busybox", "sleep", "1000"]);
+    cluster.wait_running("m1", "s", 2);
+    let nodes = cluster.ctl("m1", &["service", "ps", "--format", "{{.Node}}", "s"]).ok();
+    assert_eq!(nodes.lines().collect::<Vec<_>>(), ["m1", "m1"]);
+}

@@ -175,6 +175,7 @@ impl Agent {
             node_info: Arc::new(config.node_info.clone()),
             assignments: assignments.clone(),
             session: session.clone(),
+            state_dir: config.state_dir.as_path().into(),
             disk_pressure: config.disk_pressure.clone(),
             status_queue: status_queue.clone(),
             checks: doctor::checks(),

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swarm_api::DiskPressure;
@@ -27,13 +27,17 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
         let mut reported: Option<DiskSpace> = None;
         loop {
             let dirs = dirs.clone();
-            let fullest = tokio::task::spawn_blocking(move || check_disks(&dirs)).await;
-            if let Ok(Some(space)) = fullest
-                && should_report(reported.as_ref(), &space)
-            {
-                log_change(reported.as_ref(), &space);
-                sender.send_replace(to_proto(&space));
-                reported = Some(space);
+            match tokio::task::spawn_blocking(move || check_disks(&dirs)).await {
+                Ok(Ok(Some(space))) if should_report(reported.as_ref(), &space) => {
+                    log_change(reported.as_ref(), &space);
+                    sender.send_replace(to_proto(&space));
+                    reported = Some(space);
+                }
+                Ok(Err(error)) => {
+                    report_unwritable(&sender, &error);
+                    reported = None;
+                }
+                _ => {}
             }
 
             if cancel.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
@@ -44,11 +48,37 @@ pub fn monitor(dirs: Vec<PathBuf>, cancel: CancellationToken) -> watch::Receiver
     receiver
 }
 
+/// A filesystem that accepts no writes.
+#[derive(Debug, thiserror::Error)]
+#[error("nothing can be written to {}: {cause}", .dir.display())]
+pub(crate) struct Unwritable {
+    dir: PathBuf,
+    cause: std::io::Error,
+}
+
+/// Fails if the filesystem of `dir` is read-only or has shut down. Performs blocking I/O.
+pub(crate) fn check_writable(dir: &Path) -> Result<(), Unwritable> {
+    swarm_disk::check_writable(dir).map_err(|cause| Unwritable { dir: dir.to_owned(), cause })
+}
+
+/// Reports the disk as full, so that the node gets no new tasks, images or volumes.
+fn report_unwritable(sender: &watch::Sender<DiskPressure>, error: &Unwritable) {
+    let level = disk_pressure::Level::Full.into();
+    let pressure = DiskPressure { level, available: error.to_string() };
+
+    if *sender.borrow() != pressure {
+        tracing::error!(%error, "disk has failed; rejecting new tasks");
+        sender.send_replace(pressure);
+    }
+}
+
 /// Refills the space reserved for critical writes on each filesystem, where possible, and returns
 /// the free space of the fullest one.
-fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
+fn check_disks(dirs: &[PathBuf]) -> Result<Option<DiskSpace>, Unwritable> {
     let mut disks = BTreeMap::new(); // One directory per device.
     for dir in dirs {
+        check_writable(dir)?;
+
         // Skip a directory that does not exist yet. It will be created on the filesystem of another
         // entry, or mounted before use.
         if let Ok(metadata) = dir.metadata() {
@@ -67,7 +97,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
 
     // Choose the highest level of pressure and, within that level, the fewest free bytes.
     let spaces = disks.into_values().filter_map(|dir| DiskSpace::measure(dir).ok());
-    spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes))
+    Ok(spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes)))
 }
 
 /// Returns whether the pressure level changed or, under pressure, the free space changed by more

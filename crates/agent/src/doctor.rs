@@ -19,6 +19,7 @@ mod routes;
 mod summary;
 mod tunnels;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -75,6 +76,7 @@ pub struct Doctor {
     pub(crate) node_info: Arc<NodeInfo>,
     pub(crate) assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub(crate) session: watch::Receiver<SessionState>,
+    pub(crate) state_dir: Arc<Path>,
     pub(crate) disk_pressure: watch::Receiver<DiskPressure>,
     pub(crate) status_queue: StatusQueue,
     pub(crate) checks: Checks<Self>,

@@ -1,4 +1,4 @@
-//! Reports the node's disk pressure.
+//! Reports a disk that is short of space, or that accepts no writes.
 
 use swarm_api::DiskPressure;
 use swarm_api::disk_pressure::Level;
@@ -6,6 +6,7 @@ use swarm_api::time::UnixTime;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 
 use super::Doctor;
+use crate::disk_pressure::check_writable;
 
 const DISK_LOW: Kind =
     Kind::new("disk-low", Severity::Warning, "The disk of a node is almost full.");
@@ -15,14 +16,28 @@ const DISK_FULL: Kind = Kind::new(
     "A node has stopped storing data for lack of disk space.",
 );
 
+const DISK_READ_ONLY: Kind = Kind::new(
+    "disk-read-only",
+    Severity::Error,
+    "The filesystem with a node's state is read-only, or has shut down after an error.",
+);
+
 pub(super) struct DiskSpace;
 
 impl Check<Doctor> for DiskSpace {
     fn kinds(&self) -> &'static [Kind] {
-        &[DISK_LOW, DISK_FULL]
+        &[DISK_LOW, DISK_FULL, DISK_READ_ONLY]
     }
 
     fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
+        // Such a disk also counts as full, but freeing space would not help.
+        if let Err(error) = check_writable(&node.state_dir) {
+            let remedy = "find the cause in the kernel log of that node ('dmesg'), repair the \
+                          filesystem and reboot the node";
+            report.add(&DISK_READ_ONLY, Object::only("disk"), error.to_string(), remedy);
+            return;
+        }
+
         check_pressure(&node.disk_pressure.borrow(), report);
     }
 }

@@ -26,7 +26,9 @@ pub use exhaustion::ErrorDisplay;
 #[cfg(any(test, feature = "power-loss"))]
 pub use power_loss::PowerLossRecorder;
 pub use removal::remove_tree;
-pub use reserve::{FILE as RESERVE_FILE, refill, with_reserved_space, writable_bytes};
+pub use reserve::{
+    FILE as RESERVE_FILE, check_writable, refill, with_reserved_space, writable_bytes,
+};
 
 const MIB: u64 = 1 << 20;
 

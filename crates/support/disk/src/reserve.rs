@@ -8,7 +8,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
+use rustix::io::Errno;
 
 use crate::{DiskSpace, Level, MIB, is_full};
 
@@ -37,7 +38,7 @@ pub fn refill(dir: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
     let result = match fallocate(&file, FallocateFlags::empty(), allocated, missing) {
         // The filesystem does not support `fallocate`; allocate by writing zeros instead.
-        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, missing),
+        Err(Errno::OPNOTSUPP) => write_zeros(&mut file, missing),
         result => result.map_err(io::Error::from),
     };
     if result.is_err() {
@@ -87,6 +88,21 @@ pub fn writable_bytes(path: &Path) -> io::Result<u64> {
     let reserve = find_reserve(path).and_then(|reserve| reserve.metadata().ok());
     let reserved_bytes = reserve.map_or(0, |metadata| metadata.len());
     Ok(DiskSpace::measure(path)?.free_bytes.saturating_add(reserved_bytes))
+}
+
+/// Fails if the filesystem of `dir` has stopped accepting writes, as most do after an I/O error.
+/// Succeeds if neither `dir` nor an ancestor has a reserve. Writes nothing.
+pub fn check_writable(dir: &Path) -> io::Result<()> {
+    // statvfs(3) is not enough: ext4 and XFS shut down without setting the read-only flag.
+    for ancestor in dir.ancestors() {
+        let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        match rustix::fs::open(ancestor.join(FILE), flags, Mode::empty()) {
+            Err(error @ (Errno::ROFS | Errno::IO)) => return Err(error.into()),
+            Err(Errno::NOENT) => {}
+            _ => break,
+        }
+    }
+    Ok(())
 }
 
 /// Finds the nearest reserve file in the ancestors of `path` on the same filesystem.
