@@ -199,3 +199,41 @@ fn blocked_leader_hands_over_and_reverted_manager_resynchronizes() {
     create_config(&cluster, &others[0], "needs-the-reverted-manager");
     assert_eq!(configs(&cluster, &broken).len(), 4);
 }
+
+/// Only two managers have the write. One is down while the other is reverted, so nothing can prevent
+/// the loss, and no worker has seen it.
+#[test]
+#[ignore = "needs root"]
+fn returning_manager_reports_writes_that_a_revert_has_lost() {
+    let cluster = Cluster::new(3, 0);
+    let witness = cluster.leader("m1").expect("cluster should have a leader");
+    let others = followers(&cluster, &witness);
+    let (reverted, outdated) = (&others[0], &others[1]);
+
+    cluster.lab_command("fault", &["partition", outdated]).ok();
+    cluster.lab_command("snapshot", &[reverted]).ok();
+    // A log stores that an entry is committed only together with a later one.
+    create_config(&cluster, &witness, "lost");
+    create_config(&cluster, &witness, "later");
+
+    cluster.lab_command("fault", &["power-off", &format!("{witness},{reverted}")]).ok();
+    cluster.lab_command("fault", &["revert-disk", reverted]).ok();
+    cluster.lab_command("heal", &[reverted, outdated]).ok();
+    create_config(&cluster, outdated, "kept");
+
+    // The daemon exits as soon as it hears from the leader, which can be before it is ready.
+    cluster.lab_command("heal", &[&witness]);
+    eventually("doctor reports the loss", || {
+        if cluster.find_pid(&witness, "swarmd").is_err() {
+            cluster.lab_command("start", &[&witness]);
+        }
+        let output = cluster.ctl(outdated, &["doctor"]);
+        let is_reported = output.stdout.contains("raft.diverged-") && output.code != Some(0);
+        if is_reported { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+
+    eventually("the manager has the state of the others", || {
+        let output = cluster.ctl(&witness, &["config", "ls", "--format", "{{.Name}}"]);
+        if output.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}

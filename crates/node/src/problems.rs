@@ -1,6 +1,7 @@
 //! Registers the checks of the components of a node other than the agent.
 
 mod apparmor;
+mod lost_writes;
 #[cfg(test)]
 mod reference;
 
@@ -15,6 +16,7 @@ use swarm_problem::{Check, Checks, Depth, Kind, Report};
 use swarm_standalone::problems::FailedStarts;
 
 use self::apparmor::DefaultProfile;
+use self::lost_writes::LostWrites;
 use crate::config::problems::ConfigFile;
 use crate::host::Host;
 use crate::remote_access::RemotePorts;
@@ -30,6 +32,7 @@ pub fn host_checks() -> Checks<Arc<Host>> {
     });
     checks.add(Component { check: RemotePorts, select: |host| Some(host.unbound_ports.clone()) });
     checks.add(Component { check: DefaultProfile, select: |host| Some(host.engine.clone()) });
+    checks.add(Component { check: LostWrites, select: |host| Some(host.state_dir.raft_dir()) });
     checks.add_probe(ConfigFile);
     checks
 }

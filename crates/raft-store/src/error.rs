@@ -100,6 +100,10 @@ pub enum StoreError {
     /// another replica.
     #[error("store is corrupted: {0}")]
     Corrupted(String),
+    /// The data on disk is intact, but has committed writes that the other replicas have lost. This
+    /// replica can continue only with their data.
+    #[error("store has diverged: {0}")]
+    Diverged(String),
     /// Unrecoverable storage or Raft core failure. The node must shut down.
     #[error("fatal store error: {0}")]
     Fatal(String),

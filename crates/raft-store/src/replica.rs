@@ -39,6 +39,7 @@ use crate::raft::election_timer::timeouts::{
     DEFAULT_ELECTION_TIMEOUT, DEFAULT_HEARTBEAT, Timeouts,
 };
 use crate::raft::log::Log;
+use crate::raft::log::divergence::Abandoned;
 use crate::raft::network::PeerFactory;
 use crate::raft::peers::{Peers, Startup};
 use crate::raft::runtime::RaftRuntime;
@@ -533,6 +534,11 @@ fn fatal_error(error: impl std::fmt::Display) -> StoreError {
 }
 
 fn open_error(error: std::io::Error) -> StoreError {
+    let abandoned = error.get_ref().and_then(|cause| cause.downcast_ref::<Abandoned>());
+    if abandoned.is_some_and(|abandoned| abandoned.record.has_lost_writes) {
+        return StoreError::Diverged(error.to_string());
+    }
+
     match error.kind() {
         std::io::ErrorKind::InvalidData => StoreError::Corrupted(error.to_string()),
         _ => fatal_error(error),

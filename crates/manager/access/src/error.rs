@@ -169,7 +169,9 @@ fn store_error_status(error: &StoreError, message: String) -> Status {
         }
         StoreError::Invalid { .. } => Status::invalid_argument(message),
         StoreError::Rejected(_) => Status::failed_precondition(message),
-        StoreError::Fatal(_) | StoreError::Corrupted(_) => Status::internal(message),
+        StoreError::Fatal(_) | StoreError::Corrupted(_) | StoreError::Diverged(_) => {
+            Status::internal(message)
+        }
         StoreError::NoQuorum { .. } => Status::unavailable(message),
         StoreError::Timeout { .. } => request_id::mark_indeterminate(Status::unavailable(message)),
     }

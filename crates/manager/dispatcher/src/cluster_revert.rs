@@ -127,8 +127,8 @@ pub(crate) fn report(view: &View, report: &mut Report) {
     let Some((node, witness)) = find_label(view) else { return };
 
     let cause = format!(
-        "node {witness} has seen changes that the managers have lost, as after a revert of all of \
-         them to snapshots"
+        "node {witness} has seen changes that the managers have lost, as after a revert to \
+         snapshots"
     );
     let remedy = format!(
         "start all nodes, which may have newer copies of volumes; repeat the lost changes, \

@@ -1,5 +1,6 @@
 //! Opens the store.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use swarm_raft_store::{Replica, ReplicaConfig, StoreError};
@@ -8,7 +9,15 @@ use super::Mode;
 use crate::raft::join::new_raft_id;
 use crate::raft::service::PeerTransport;
 
-/// Opens the store. A corrupted store is moved aside if other managers are known, because they can
+/// Start of the extension of a store that was moved aside with writes that the cluster has lost.
+const DIVERGED: &str = "diverged";
+
+/// Returns whether `path` is a former store with writes that the other managers have lost.
+pub fn is_diverged_store(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.to_string_lossy().starts_with(DIVERGED))
+}
+
+/// Opens the store. An unusable store is moved aside if other managers are known, because they can
 /// replicate the data again. The manager then rejoins with a new Raft ID, because its previous
 /// votes are lost.
 pub(super) async fn open_store(
@@ -18,12 +27,13 @@ pub(super) async fn open_store(
 ) -> Result<Replica, StoreError> {
     let result = Replica::open(config.clone(), transport.clone()).await;
     let has_peers = matches!(mode, Mode::Restart { manager_addrs } if !manager_addrs.is_empty());
-    let reason = match result {
-        Err(StoreError::Corrupted(reason)) if has_peers => reason,
+    let (extension, reason) = match result {
+        Err(StoreError::Corrupted(reason)) if has_peers => ("corrupt", reason),
+        Err(StoreError::Diverged(reason)) if has_peers => (DIVERGED, reason),
         result => return result,
     };
 
-    let backup_dir = config.dir.with_extension(format!("corrupt-{}", new_raft_id()));
+    let backup_dir = config.dir.with_extension(format!("{extension}-{}", new_raft_id()));
     let from = config.dir.clone();
     let to = backup_dir.clone();
     let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
@@ -35,6 +45,6 @@ pub(super) async fn open_store(
 
     let backup_dir = backup_dir.display();
     tracing::warn!(reason, %backup_dir,
-        "moved corrupted store aside; restoring from other managers");
+        "moved unusable store aside; restoring from other managers");
     Replica::open(config, transport).await
 }

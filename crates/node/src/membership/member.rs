@@ -559,7 +559,10 @@ impl MemberInner {
 /// needs a newer daemon, and a recovery would discard the changes since the snapshot.
 fn explain_start_failure(error: anyhow::Error, host: &Host) -> anyhow::Error {
     let cause = error.downcast_ref::<ManagerError>();
-    if !matches!(cause, Some(ManagerError::Store(StoreError::Corrupted(_)))) {
+    if !matches!(
+        cause,
+        Some(ManagerError::Store(StoreError::Corrupted(_) | StoreError::Diverged(_)))
+    ) {
         return error.context("failed to start the manager");
     }
 

@@ -25,12 +25,12 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use self::change::Change;
-use self::divergence::DIVERGED_RECORD;
+use self::divergence::{Abandoned, DIVERGED_RECORD};
 use self::sizes::EntrySizes;
 use self::witnessed::{WITNESSED_RECORD, Witnessed};
 use self::writer::{Job, Writer};
 use super::reversion::Progress;
-use super::wire::{DivergedRecord, EntryRecord, Identity, LogIdRecord, VoteRecord};
+use super::wire::{EntryRecord, Identity, LogIdRecord, VoteRecord};
 use super::{Entry, LogId, Types, Vote};
 use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::platform::{Platform, with_path};
@@ -200,9 +200,9 @@ impl Log {
         sealer: Arc<Sealer>,
         fatal_error: watch::Sender<Option<String>>,
     ) -> io::Result<(Self, Option<Identity>)> {
-        if let Some(DivergedRecord { reason }) = read_named(&*backend, &sealer, DIVERGED_RECORD)? {
-            let message = format!("{} is unusable: {reason}", backend.path().display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        if let Some(record) = read_named(&*backend, &sealer, DIVERGED_RECORD)? {
+            let error = Abandoned { path: backend.path().to_owned(), record };
+            return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
 
         let identity = read_named(&*backend, &sealer, IDENTITY_RECORD)?;

@@ -13,6 +13,7 @@ use openraft::raft::{
 use prost::Message;
 
 use super::election_timer::ElectionTimer;
+use super::log::divergence::Divergence;
 use super::peers::Peers;
 use super::snapshot::{encode_chunks, item_count};
 use super::state_machine::StateSnapshot;
@@ -164,9 +165,7 @@ impl RaftNetworkV2<Types> for Peer {
         if response == WireAppendResponse::FORKED
             || forgotten_term >= Some(request.vote.leader_id.term)
         {
-            self.peers
-                .log
-                .abandon("this manager was reverted to a snapshot while it was the leader");
+            self.peers.log.abandon(Divergence::Leader);
         }
         self.check_log_in_use()?;
         response.into_response().map_err(decode_error)

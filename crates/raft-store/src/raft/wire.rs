@@ -256,6 +256,9 @@ pub(crate) struct WitnessedRecord {
 pub(crate) struct DivergedRecord {
     #[prost(string, tag = "1")]
     pub(crate) reason: String,
+    /// Whether the log has committed entries that the group has lost.
+    #[prost(bool, tag = "2")]
+    pub(crate) has_lost_writes: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]

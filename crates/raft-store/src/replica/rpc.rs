@@ -111,9 +111,8 @@ impl Replica {
             None => {}
             Some(Divergence::Leader) => return Ok(WireAppendResponse::FORKED.encode_to_vec()),
             Some(Divergence::Follower) => {
-                let reason = "this manager has writes that the others have lost in a revert";
-                self.0.log.abandon(reason);
-                return Err(StoreError::Fatal(reason.to_owned()));
+                self.0.log.abandon(Divergence::Follower);
+                return Err(StoreError::Fatal(Divergence::Follower.reason().to_owned()));
             }
         }
 

@@ -7,7 +7,9 @@
 //! - Reverted members can elect a leader that lacks an entry, while its only holder is away.
 //!
 //! The replicas would then apply different commands without any error. The log that is on the wrong
-//! side is *abandoned* instead: the replica stops, and its next start treats the log as corrupted.
+//! side is *abandoned* instead: the replica stops, and its next start fails to open the log.
+
+use std::path::PathBuf;
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -29,6 +31,24 @@ pub(crate) enum Divergence {
     Leader,
     /// The group has continued without an entry that this member cannot take back.
     Follower,
+}
+
+impl Divergence {
+    /// Describes the situation of the member whose log is wrong.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Self::Leader => "this manager was reverted to a snapshot while it was the leader",
+            Self::Follower => "this manager has writes that the others have lost in a revert",
+        }
+    }
+}
+
+/// The error for opening a log that was abandoned.
+#[derive(Debug, thiserror::Error)]
+#[error("{} is unusable: {}", .path.display(), .record.reason)]
+pub(crate) struct Abandoned {
+    pub(crate) path: PathBuf,
+    pub(crate) record: DivergedRecord,
 }
 
 /// Only commands are compared, because versions may encode a membership differently.
@@ -106,15 +126,17 @@ impl Log {
         request.entries.iter().find(differs).map(|entry| entry.log_id)
     }
 
-    /// Stops the replica with a fatal error, and makes the next [`Log::open`] fail for `reason`.
-    pub(crate) fn abandon(&self, reason: &str) {
+    /// Stops the replica with a fatal error, and makes the next [`Log::open`] fail.
+    pub(crate) fn abandon(&self, divergence: Divergence) {
         if std::mem::replace(&mut self.0.tail().is_abandoned, true) {
             return;
         }
 
         // Closing the log finishes this write. If it is closed already, the next start finds the
         // same contradiction.
-        let plaintext = DivergedRecord { reason: reason.to_owned() }.encode_to_vec();
+        let reason = divergence.reason();
+        let has_lost_writes = divergence == Divergence::Follower;
+        let plaintext = DivergedRecord { reason: reason.into(), has_lost_writes }.encode_to_vec();
         let marker = Change::PutNamed { name: DIVERGED_RECORD, plaintext };
         let (done, _) = tokio::sync::oneshot::channel();
         let _ = self.send(Job::Change(vec![marker], done));

@@ -43,15 +43,15 @@ async fn wait_until_witnessed(witness: &Replica, leader: &Replica) {
     wait_until("the progress of member 3 is known", is_known).await;
 }
 
-/// Waits until member `id` stops with `reason`, and asserts that its log cannot be opened again.
-async fn assert_abandoned(cluster: &TestCluster, replica: &Replica, id: u64, reason: &str) {
+/// Waits until member `id` stops, and returns the error for opening its log again.
+async fn reopen_abandoned(cluster: &TestCluster, replica: &Replica, id: u64) -> StoreError {
     let fatal = replica.watch_fatal_error();
     wait_until("the member stops", async || fatal.borrow().is_some()).await;
     cluster.stop(replica).await;
 
     let transport = TestTransport { network: Arc::clone(&cluster.network), from: id };
     let result = Replica::open(test_config(cluster.dir.path(), id), Arc::new(transport)).await;
-    assert!(matches!(result, Err(StoreError::Corrupted(text)) if text.contains(reason)));
+    result.err().expect("an abandoned log should not open")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,7 +105,8 @@ async fn member_with_a_write_that_the_others_have_lost_stops() {
     wait_for_leader(&group[1..]).await;
 
     group[0] = cluster.open(1).await;
-    assert_abandoned(&cluster, &group[0], 1, "the others have lost").await;
+    let error = reopen_abandoned(&cluster, &group[0], 1).await;
+    assert!(matches!(error, StoreError::Diverged(_)), "{error}");
     for replica in &group[1..] {
         cluster.stop(replica).await;
     }
@@ -150,7 +151,8 @@ async fn leader_that_is_restored_from_memory_neither_reads_nor_writes() {
         } else {
             group[0].read_barrier().await.unwrap_err();
         }
-        assert_abandoned(&cluster, &group[0], 1, "while it was the leader").await;
+        let error = reopen_abandoned(&cluster, &group[0], 1).await;
+        assert!(matches!(error, StoreError::Corrupted(text) if text.contains("was the leader")));
 
         let leader = wait_for_leader(&group[1..]).await;
         assert!(has_secret(&leader, "saved") && !has_secret(&leader, "forked"));
