@@ -6,12 +6,16 @@
 use std::future::pending;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use swarm_supervisor::liveness::{Diagnosis, History, SAMPLE_INTERVAL, Sample};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::spawn_blocking;
+
+/// Time for which a healthy shim can be idle without reaping, while it waits for an `exec` to start.
+const MAX_BLOCKED_TIME: Duration = Duration::from_secs(10);
 
 /// Resolves if the container's main process has exited, and the shim hangs instead of reaping it.
 /// A shim that waits for the CPU or a disk does not hang, and still gets to record the exit code.
@@ -30,6 +34,7 @@ async fn hangs_after_exit(shim: Pid, main_process: Pid) -> io::Result<bool> {
     // SAFETY: an `OwnedFd` remains open, with the same number, until it is dropped.
     let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) }?;
     pidfd.readable().await?.retain_ready();
+    tokio::time::sleep(MAX_BLOCKED_TIME).await;
 
     let mut history = History::default();
     loop {

@@ -115,7 +115,8 @@ async fn reports_an_exit_that_a_hung_shim_has_missed() {
     }
 
     let exit = node.engine.wait(&container.id);
-    let status = tokio::time::timeout(STEP_TIMEOUT, exit).await.expect("wait timed out").unwrap();
+    let status =
+        tokio::time::timeout(STEP_TIMEOUT * 3, exit).await.expect("wait timed out").unwrap();
     assert_eq!(status.error.as_deref(), Some("its shim was killed"));
     node.remove_all_containers().await;
 }

@@ -110,9 +110,9 @@ impl Replica {
         match self.0.log.find_divergence(&request, prev_checksum) {
             None => {}
             Some(Divergence::Leader) => return Ok(WireAppendResponse::FORKED.encode_to_vec()),
-            Some(Divergence::Follower) => {
-                self.0.log.abandon(Divergence::Follower);
-                return Err(StoreError::Fatal(Divergence::Follower.reason().to_owned()));
+            Some(divergence) => {
+                self.0.log.abandon(divergence);
+                return Err(StoreError::Fatal(divergence.reason().to_owned()));
             }
         }
 

@@ -65,17 +65,21 @@ impl Lab {
         Ok(())
     }
 
-    /// Heals the faults of `hosts`, newest first. Other hosts keep a fault that they share with them.
+    /// Heals the faults of `hosts`, newest first. Other hosts keep a fault that they share with them,
+    /// except for a fault of the network, which lies between two groups of hosts.
     pub fn heal_hosts(&self, hosts: &[String]) -> Result<(), LabError> {
         let _guard = self.lock_faults()?;
 
         let mut faults = self.faults()?;
         for index in (0..faults.len()).rev() {
             let fault = &mut faults[index];
-            let healed: Vec<String> = fault.hosts.extract_if(.., |h| hosts.contains(h)).collect();
-            if healed.is_empty() {
+            if !fault.hosts.iter().any(|host| hosts.contains(host)) {
                 continue;
             }
+
+            let is_indivisible = link::is_network_fault(&fault.kind);
+            let is_healed = |host: &mut String| is_indivisible || hosts.contains(host);
+            let healed: Vec<String> = fault.hosts.extract_if(.., is_healed).collect();
 
             for host in &healed {
                 self.undo(&fault.kind, host)?;

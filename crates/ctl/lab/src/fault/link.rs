@@ -28,6 +28,11 @@ pub(super) fn apply(layout: &Layout, record: &LabRecord, faults: &[Fault]) -> Re
     run(nft.args(["-f", "-"]), &ruleset(record, faults)).map(drop)
 }
 
+/// Returns whether the fault affects the paths between its hosts and all others.
+pub(super) fn is_network_fault(kind: &FaultKind) -> bool {
+    Rule::of(kind).is_some()
+}
+
 fn ruleset(record: &LabRecord, faults: &[Fault]) -> String {
     // Two hosts with loss or delay share a path, on which the later fault replaces the earlier one.
     let mut actions: BTreeMap<(String, String), String> = BTreeMap::new();

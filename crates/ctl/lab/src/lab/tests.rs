@@ -465,8 +465,7 @@ fn network_faults_affect_only_their_hosts_and_direction() {
     lab.heal_hosts(&["m2".into()]).unwrap();
     assert!(lab.eventually_reaches("m1", "m2"));
     assert!(!lab.reaches("w2", "m2"));
-    let remaining = ["partition w2", "loss w2 1"].map(|text| text.parse().unwrap());
-    assert_eq!(lab.faults().unwrap(), remaining);
+    assert_eq!(lab.faults().unwrap(), ["partition w2".parse().unwrap()]);
 
     inject("loss w1 100");
     assert!(!lab.reaches("w1", "m1"));

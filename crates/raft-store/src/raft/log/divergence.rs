@@ -29,8 +29,10 @@ pub(super) const DIVERGED_RECORD: &str = "diverged";
 pub(crate) enum Divergence {
     /// The leader has written two different entries with one ID.
     Leader,
-    /// The group has continued without an entry that this member cannot take back.
+    /// The group has continued without an entry that this member has committed.
     Follower,
+    /// This member has another command than the group for one ID, but has not committed it.
+    UncommittedEntry,
 }
 
 impl Divergence {
@@ -39,6 +41,7 @@ impl Divergence {
         match self {
             Self::Leader => "this manager was reverted to a snapshot while it was the leader",
             Self::Follower => "this manager has writes that the others have lost in a revert",
+            Self::UncommittedEntry => "this manager has an entry from a leader that was reverted",
         }
     }
 }
@@ -105,7 +108,13 @@ impl Log {
         // One ID has two different commands. If the ID is from the current term, this leader wrote
         // both. Otherwise, the leader's version prevails.
         let forked = self.first_different_entry(request, prev_checksum)?;
-        Some(if forked.leader_id.term == term { Divergence::Leader } else { Divergence::Follower })
+        if forked.leader_id.term == term {
+            Some(Divergence::Leader)
+        } else if Some(forked) <= committed {
+            Some(Divergence::Follower)
+        } else {
+            Some(Divergence::UncommittedEntry)
+        }
     }
 
     /// Returns the first ID for which the leader has another command than this log. Only entries in
