@@ -4,14 +4,18 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
-use support::{BackgroundProcess, Cluster, Outcome, eventually, find_tool};
+use support::{BackgroundProcess, Cluster, Outcome, eventually, eventually_within, find_tool};
 use tempfile::TempDir;
 
 /// Address of both servers.
 pub const ADDRESS: &str = "192.0.2.1";
 /// TSIG secret and key for external account binding. It is valid in base64 and in base64url.
 pub const SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LXdpdGgtZW5vdWdoLWJ5dGVz";
+/// Pebble generates RSA keys before it listens. That takes up to a second of CPU time, for which it
+/// has waited half a minute next to six other clusters.
+const PEBBLE_START_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The running servers, which are stopped on drop.
 pub struct Servers {
@@ -35,7 +39,7 @@ impl Servers {
         }
         let dir = TempDir::new_in("/var/tmp").unwrap();
         let servers = Self { _processes: [start_knot(&dir, target), start_pebble(&dir)], dir };
-        eventually("Pebble provides its root CA", || {
+        eventually_within(PEBBLE_START_TIMEOUT, "Pebble provides its root CA", || {
             let mut curl = Command::new("curl");
             curl.args(["-sSf", "--noproxy", "*", "--cacert", "pebble.pem", "-o", "root.pem"]);
             curl.arg(format!("https://{ADDRESS}:15000/roots/0")).current_dir(servers.dir.path());
