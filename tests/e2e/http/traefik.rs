@@ -85,8 +85,12 @@ fn traefik_stack_works_unchanged() {
 fn applies_the_middleware_of_other_services(fixture: &Fixture) {
     let response = fixture.wait_response("/", &[], "get / http/1.1");
     assert!(response.contains("strict-transport-security: max-age=60"), "{response}");
-    let response = fixture.request("http://app.test/admin?a=b", &[]);
-    assert!(response.starts_with("http/1.1 301"), "{response}");
+
+    // Port 80 is published in host mode, so Traefik's task holds it until it has stopped.
+    let response = eventually("the proxy serves port 80", || {
+        let response = fixture.request("http://app.test/admin?a=b", &[]);
+        if response.starts_with("http/1.1 301") { Ok(response) } else { Err(response) }
+    });
     assert!(response.contains("location: https://app.test/admin?a=b"), "{response}");
 }
 

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use swarm_http_proxy::supervisor::Report;
 
-/// Bounds of the interval while requests to former backends are in progress. The interval grows by
-/// a quarter each time, because a streaming response can stay open for a long time.
-const MIN_DRAIN_INTERVAL: Duration = Duration::from_millis(20);
+/// First interval of a wait. It grows by a quarter each time, because a streaming response can stay
+/// open for a long time, and so can a port of another program.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum interval while requests to former backends are in progress.
 const MAX_DRAIN_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between attempts to correct an error, such as a port that is in use.
+/// Maximum interval between attempts to correct an error, such as a port that is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the ingress network's namespace.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,14 +31,19 @@ impl Polling {
         let has_become_unknown = report.is_drain_unknown && !previous.is_drain_unknown;
         let is_draining = report.is_drain_unknown || !report.draining_tasks.is_empty();
 
-        self.interval = if has_new_draining_task || has_become_unknown {
-            MIN_DRAIN_INTERVAL
+        // The port may belong to a task that is stopping, such as the Traefik that the proxy
+        // replaces. Clients are refused from its exit until the next attempt.
+        let has_new_error = report.errors.len() > previous.errors.len();
+
+        let longer = self.interval + self.interval / 4;
+        self.interval = if has_new_draining_task || has_become_unknown || has_new_error {
+            MIN_INTERVAL
         } else if is_draining {
-            (self.interval + self.interval / 4).min(MAX_DRAIN_INTERVAL)
+            longer.min(MAX_DRAIN_INTERVAL)
         } else if report.errors.is_empty() {
             REPAIR_INTERVAL
         } else {
-            RETRY_INTERVAL
+            longer.min(RETRY_INTERVAL)
         };
         self.report = report;
         self.interval
@@ -54,14 +60,24 @@ mod tests {
     }
 
     #[test]
+    fn port_in_use_is_retried_quickly_at_first() {
+        let mut polling = Polling::default();
+        polling.next_interval(Report::default());
+
+        let failed = Report { errors: vec!["port in use".into()], ..Report::default() };
+        let intervals: Vec<_> = (0..20).map(|_| polling.next_interval(failed.clone())).collect();
+        assert_eq!((intervals[0], intervals[19]), (MIN_INTERVAL, RETRY_INTERVAL));
+    }
+
+    #[test]
     fn backs_off_until_another_task_drains() {
         let mut polling = Polling::default();
         let intervals: Vec<_> = (0..20).map(|_| polling.next_interval(draining(&["a"]))).collect();
         assert!(intervals.is_sorted());
-        assert_eq!((intervals[0], intervals[19]), (MIN_DRAIN_INTERVAL, MAX_DRAIN_INTERVAL));
-        assert_eq!(polling.next_interval(draining(&["a", "b"])), MIN_DRAIN_INTERVAL);
+        assert_eq!((intervals[0], intervals[19]), (MIN_INTERVAL, MAX_DRAIN_INTERVAL));
+        assert_eq!(polling.next_interval(draining(&["a", "b"])), MIN_INTERVAL);
         assert_eq!(polling.next_interval(draining(&[])), REPAIR_INTERVAL);
         let unknown = Report { is_drain_unknown: true, ..Report::default() };
-        assert_eq!(polling.next_interval(unknown), MIN_DRAIN_INTERVAL);
+        assert_eq!(polling.next_interval(unknown), MIN_INTERVAL);
     }
 }

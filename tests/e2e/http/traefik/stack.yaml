@@ -18,6 +18,9 @@ services:
     ports:
       - {target: 80, published: 80, mode: host}
       - 443:443
+    # Like Traefik with open connections, it takes a while to stop.
+    stop_signal: CONT
+    stop_grace_period: 2s
     deploy:
       update_config: {monitor: 1ms}
       labels:
