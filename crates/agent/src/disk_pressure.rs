@@ -56,9 +56,10 @@ pub(crate) struct Unwritable {
     cause: std::io::Error,
 }
 
-/// Fails if the filesystem of `dir` is read-only or has shut down. Performs blocking I/O.
-pub(crate) fn check_writable(dir: &Path) -> Result<(), Unwritable> {
-    swarm_disk::check_writable(dir).map_err(|cause| Unwritable { dir: dir.to_owned(), cause })
+/// Detects that the filesystem of `dir` is read-only or has shut down. Performs blocking I/O.
+pub(crate) fn find_write_fault(dir: &Path) -> std::io::Result<Option<Unwritable>> {
+    let fault = swarm_disk::find_write_fault(dir)?;
+    Ok(fault.map(|cause| Unwritable { dir: dir.to_owned(), cause }))
 }
 
 /// Reports the disk as full, so that the node gets no new tasks, images or volumes.
@@ -77,7 +78,10 @@ fn report_unwritable(sender: &watch::Sender<DiskPressure>, error: &Unwritable) {
 fn check_disks(dirs: &[PathBuf]) -> Result<Option<DiskSpace>, Unwritable> {
     let mut disks = BTreeMap::new(); // One directory per device.
     for dir in dirs {
-        check_writable(dir)?;
+        // A check that cannot run is no reason to reject tasks.
+        if let Ok(Some(fault)) = find_write_fault(dir) {
+            return Err(fault);
+        }
 
         // Skip a directory that does not exist yet. It will be created on the filesystem of another
         // entry, or mounted before use.

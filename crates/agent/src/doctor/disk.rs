@@ -3,10 +3,10 @@
 use swarm_api::DiskPressure;
 use swarm_api::disk_pressure::Level;
 use swarm_api::time::UnixTime;
-use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_problem::{CHECK_FAILED, Check, Kind, Object, Report, Severity};
 
 use super::Doctor;
-use crate::disk_pressure::check_writable;
+use crate::disk_pressure::find_write_fault;
 
 const DISK_LOW: Kind =
     Kind::new("disk-low", Severity::Warning, "The disk of a node is almost full.");
@@ -30,12 +30,21 @@ impl Check<Doctor> for DiskSpace {
     }
 
     fn check(&self, node: &Doctor, _now: UnixTime, report: &mut Report) {
-        // Such a disk also counts as full, but freeing space would not help.
-        if let Err(error) = check_writable(&node.state_dir) {
-            let remedy = "find the cause in the kernel log of that node ('dmesg'), repair the \
-                          filesystem and reboot the node";
-            report.add(&DISK_READ_ONLY, Object::only("disk"), error.to_string(), remedy);
-            return;
+        match find_write_fault(&node.state_dir) {
+            Ok(None) => {}
+            // Such a disk also counts as full, but freeing space would not help.
+            Ok(Some(fault)) => {
+                let remedy = "find the cause in the kernel log of that node ('dmesg'), repair the \
+                              filesystem and reboot the node";
+                report.add(&DISK_READ_ONLY, Object::only("disk"), fault.to_string(), remedy);
+                return;
+            }
+            Err(error) => {
+                let object = Object::named("check", DISK_READ_ONLY.code);
+                let cause =
+                    format!("failed to open a file in {}: {error}", node.state_dir.display());
+                report.add(&CHECK_FAILED, object, cause, "check the disk and the swarmd log");
+            }
         }
 
         check_pressure(&node.disk_pressure.borrow(), report);

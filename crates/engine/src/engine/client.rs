@@ -188,7 +188,8 @@ fn is_transient(error: &io::Error, elapsed: Duration) -> bool {
     is_resource_exhausted(error) || (is_backlog_full && elapsed < RESPONSE_TIMEOUT)
 }
 
-fn is_resource_exhausted(error: &io::Error) -> bool {
+/// Returns whether the daemon is out of file descriptors or memory.
+pub fn is_resource_exhausted(error: &io::Error) -> bool {
     let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::ENOBUFS];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }

@@ -14,19 +14,26 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::spawn_blocking;
 
+use super::client::is_resource_exhausted;
+
 /// Time for which a healthy shim can be idle without reaping, while it waits for an `exec` to start.
 const MAX_BLOCKED_TIME: Duration = Duration::from_secs(10);
 
 /// Resolves if the container's main process has exited, and the shim hangs instead of reaping it.
 /// A shim that waits for the CPU or a disk does not hang, and still gets to record the exit code.
 pub(super) async fn detect(shim: Option<Pid>, main_process: Option<Pid>) {
-    // An error means that either process is gone, or that the daemon is out of file descriptors.
-    if let Some((shim, main_process)) = shim.zip(main_process)
-        && let Ok(true) = hangs_after_exit(shim, main_process).await
-    {
-        return;
+    let Some((shim, main_process)) = shim.zip(main_process) else { return pending().await };
+
+    loop {
+        match hangs_after_exit(shim, main_process).await {
+            Ok(true) => return,
+            Err(error) if is_resource_exhausted(&error) => {
+                tokio::time::sleep(SAMPLE_INTERVAL).await
+            }
+            // Other errors mean that either process is gone.
+            Ok(false) | Err(_) => return pending().await,
+        }
     }
-    pending().await
 }
 
 async fn hangs_after_exit(shim: Pid, main_process: Pid) -> io::Result<bool> {

@@ -27,7 +27,7 @@ pub use exhaustion::ErrorDisplay;
 pub use power_loss::PowerLossRecorder;
 pub use removal::remove_tree;
 pub use reserve::{
-    FILE as RESERVE_FILE, check_writable, refill, with_reserved_space, writable_bytes,
+    FILE as RESERVE_FILE, find_write_fault, refill, with_reserved_space, writable_bytes,
 };
 
 const MIB: u64 = 1 << 20;

@@ -90,19 +90,24 @@ pub fn writable_bytes(path: &Path) -> io::Result<u64> {
     Ok(DiskSpace::measure(path)?.free_bytes.saturating_add(reserved_bytes))
 }
 
-/// Fails if the filesystem of `dir` has stopped accepting writes, as most do after an I/O error.
-/// Succeeds if neither `dir` nor an ancestor has a reserve. Writes nothing.
-pub fn check_writable(dir: &Path) -> io::Result<()> {
-    // statvfs(3) is not enough: ext4 and XFS shut down without setting the read-only flag.
-    for ancestor in dir.ancestors() {
-        let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        match rustix::fs::open(ancestor.join(FILE), flags, Mode::empty()) {
-            Err(error @ (Errno::ROFS | Errno::IO)) => return Err(error.into()),
-            Err(Errno::NOENT) => {}
-            _ => break,
-        }
+/// Returns the error with which the filesystem of `dir` rejects writes, as most do after an I/O
+/// error. A missing directory and a full disk are no such fault. Fails if the check itself cannot
+/// run, for example for lack of file descriptors.
+pub fn find_write_fault(dir: &Path) -> io::Result<Option<io::Error>> {
+    // statvfs(3) is not enough: ext4 and XFS shut down without setting the read-only flag. Opening
+    // the reserve is preferred, because it writes nothing.
+    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let opened = match find_reserve(dir) {
+        Some(reserve) => rustix::fs::open(reserve, flags | OFlags::NOFOLLOW, Mode::empty()),
+        None => rustix::fs::open(dir, flags | OFlags::TMPFILE, Mode::empty()),
+    };
+
+    match opened {
+        // A read-only filesystem is reported before missing support for `O_TMPFILE`.
+        Ok(_) | Err(Errno::NOENT | Errno::NOSPC | Errno::DQUOT | Errno::OPNOTSUPP) => Ok(None),
+        Err(fault @ (Errno::ROFS | Errno::IO | Errno::UCLEAN)) => Ok(Some(fault.into())),
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }
 
 /// Finds the nearest reserve file in the ancestors of `path` on the same filesystem.
@@ -157,6 +162,17 @@ mod tests {
         assert_eq!(remaining, full.len() - 2 * (full.len() / RELEASE_STEPS));
         refill(dir.path()).unwrap();
         assert_eq!(reserve.metadata().unwrap().len(), full.len());
+    }
+
+    #[test]
+    fn check_that_cannot_run_is_not_a_healthy_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(find_write_fault(dir.path()).unwrap().is_none());
+        assert!(find_write_fault(&dir.path().join("missing")).unwrap().is_none());
+
+        let file = dir.path().join("file");
+        fs::write(&file, "").unwrap();
+        find_write_fault(&file).unwrap_err();
     }
 
     #[test]
