@@ -107,13 +107,17 @@ async fn check(node: &Doctor) -> Report {
     report
 }
 
-/// Returns one of the `dead_peers` if they have all ready tasks behind `port`. The port then fails
-/// on every other node, although neither the tasks nor that node's firewall are at fault.
+/// Returns one of the `dead_peers` if it has `port`, or if they have all ready tasks behind it. The
+/// port then fails although neither the tasks nor a firewall for that port are at fault.
 fn explaining_peer<'a>(
     port: &PublishedPort,
     assignments: &Assignments,
     dead_peers: &[&'a PeerAssignment],
 ) -> Option<&'a PeerAssignment> {
+    if let Some(peer) = dead_peers.iter().find(|peer| peer.hostname == port.node_name) {
+        return Some(peer);
+    }
+
     let endpoints = assignments.endpoints.values().filter(|e| e.service_name == port.service);
     let backends = endpoints.flat_map(|endpoint| &endpoint.backends);
 
@@ -267,6 +271,15 @@ mod tests {
             let port = PortConfig { published: 80, target: 80, allow, ..PortConfig::default() };
             assert_eq!(checked_addrs(&assignments(port, true), "c").len(), expected);
         }
+    }
+
+    #[test]
+    fn dead_path_explains_a_failure_of_the_port_on_that_peer() {
+        let assignments = assignments(PortConfig { published: 80, ..Default::default() }, true);
+        let port = expected_open_ports(&assignments, Id::new("c"), "192.0.2.3").remove(1);
+        let dead = PeerAssignment { id: "a".into(), hostname: "a".into(), ..Default::default() };
+
+        assert!(explaining_peer(&port, &assignments, &[&dead]).is_some());
     }
 
     #[test]
