@@ -13,6 +13,7 @@ use super::{NodeError, command};
 const FILE_LIST: &str = "share/swarm/installed-files";
 /// An entry of that list, without the prefix.
 const LISTED_SCRIPT: &str = "/share/swarm/install.sh";
+const DEB_PACKAGE: &str = "swarmd";
 
 /// An installed daemon.
 #[derive(Debug)]
@@ -93,6 +94,24 @@ impl Installation {
         // Closing the file releases the lock again.
         let Ok(file) = File::options().write(true).open(path) else { return false };
         fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
+    }
+
+    /// Returns whether apt has been told not to upgrade the package. [`Self::install`] ends that.
+    pub fn is_held(&self) -> Result<bool, NodeError> {
+        if self.method != Method::Deb {
+            return Ok(false);
+        }
+
+        let mut query = Command::new("dpkg-query");
+        query.args(["--show", "--showformat=${db:Status-Want}\n", DEB_PACKAGE]);
+        Ok(command::run(&mut query)?.lines().any(|line| line == "hold"))
+    }
+
+    /// Tells apt not to upgrade the package.
+    pub fn hold(&self) -> Result<(), NodeError> {
+        // Unlike apt-mark, this does not load the package lists.
+        let script = format!("echo {DEB_PACKAGE} hold | dpkg --set-selections");
+        command::run(Command::new("sh").args(["-c", &script])).map(drop)
     }
 
     /// Installs an unpacked package, whether it is older or newer, and repairs an interrupted

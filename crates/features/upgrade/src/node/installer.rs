@@ -58,7 +58,13 @@ pub fn run_installer(dir: &Path, process: Option<(i32, Vec<OsString>)>) -> Resul
     };
     let installation = Installation::detect(Path::new(&job.program))?;
     let unpack_dir = store.unpack_dir();
-    let mut host = ThisHost { installation, daemon, unpack_dir, unpacked: BTreeMap::new() };
+    let mut host = ThisHost {
+        installation,
+        is_held: job.is_held,
+        daemon,
+        unpack_dir,
+        unpacked: BTreeMap::new(),
+    };
     run_job(&store, job, &mut host);
 
     host.daemon.remove_installer_unit()?;
@@ -184,6 +190,7 @@ fn try_revert(job: &InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
 
 struct ThisHost {
     installation: Installation,
+    is_held: bool,
     daemon: Daemon,
     unpack_dir: PathBuf,
     /// The results of [`Installation::unpack`]. Those of an earlier process may be incomplete.
@@ -204,7 +211,13 @@ impl Host for ThisHost {
         self.unpack(package)?;
         self.daemon.prepare()?;
         self.installation.install(&self.unpacked[package])?;
-        self.daemon.restart(&self.installation.program)
+        self.daemon.restart(&self.installation.program)?;
+
+        // Otherwise the next `apt upgrade` would undo a rollback, or skip a version.
+        if self.is_held {
+            self.installation.hold()?;
+        }
+        Ok(())
     }
 
     fn is_package_manager_busy(&mut self) -> bool {

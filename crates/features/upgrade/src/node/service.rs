@@ -264,6 +264,7 @@ impl Local {
             program: self.program.display().to_string(),
             package: self.verified_package(&installation, &release)?,
             fallback_package: self.verified_package(&installation, &current)?,
+            is_held: installation.is_held()?,
             ..InstallJob::default()
         };
         self.store.save_installer()?;
