@@ -291,7 +291,7 @@ fn compile(
 }
 
 /// Puts the binaries in `built` and their manual in a subdirectory of `output`, and returns it.
-fn collect(
+pub fn collect(
     architecture: Architecture,
     built: &Path,
     host_swarmctl: &Path,

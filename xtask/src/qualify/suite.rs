@@ -48,6 +48,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
     Suite { name: "hosts", uses_seed: false, run: run_hosts },
+    Suite { name: "hosts-upgrade", uses_seed: false, run: run_hosts_upgrade },
     Suite { name: "e2e", uses_seed: false, run: run_e2e },
     Suite { name: "benchmarks", uses_seed: false, run: run_benchmarks },
     Suite { name: "arm64", uses_seed: false, run: run_arm64 },
@@ -205,6 +206,10 @@ fn run_cgroup_v2(release: &Release, _: u64) -> Result<()> {
 fn run_hosts(release: &Release, _: u64) -> Result<()> {
     let package = release.package()?;
     vm::hosts::run_on(&package.file, &package.bin_dir, false)
+}
+
+fn run_hosts_upgrade(release: &Release, _: u64) -> Result<()> {
+    vm::hosts::upgrade::run_on(&release.package()?.bin_dir, false)
 }
 
 fn run_e2e(release: &Release, _: u64) -> Result<()> {

@@ -10,6 +10,7 @@
 //! - [`probes`] and [`database`]: the workloads.
 //! - [`systemd`] and [`outage`]: the checks.
 //! - [`e2e`]: a separate suite that runs the end-to-end tests on one such server.
+//! - [`upgrade`]: a separate suite that upgrades two such servers.
 
 mod cluster;
 mod database;
@@ -21,6 +22,7 @@ mod probes;
 mod report;
 mod server;
 mod systemd;
+pub mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,11 +53,7 @@ struct Options {
 
 /// Packages the binaries and runs the suite.
 pub fn run(args: &[String]) -> Result<()> {
-    let options = parse(args)?;
-    if let Some(arg) = options.prefixes.first() {
-        bail!("expected --bin-dir or --pause, but got {arg}");
-    }
-
+    let options = parse_flags(args)?;
     let (bin_dir, package) = build_package(&options)?;
     run_on(&package, &bin_dir, options.pause)
 }
@@ -63,12 +61,22 @@ pub fn run(args: &[String]) -> Result<()> {
 /// Runs the suite on a Debian package, with the operator's `swarmctl` from `bin_dir`. The logs of
 /// the machines remain in `target/vm/hosts` until the next run.
 pub fn run_on(package: &Path, bin_dir: &Path, pause: bool) -> Result<()> {
-    let (network, image) = create_network_and_image(SUITE)?;
+    with_cluster(SUITE, bin_dir, pause, |cluster, report| run_checks(cluster, package, report))
+}
+
+/// Runs `checks` with two new machines, which are powered off. Fails if any check has failed.
+fn with_cluster(
+    suite: &str,
+    bin_dir: &Path,
+    pause: bool,
+    checks: impl FnOnce(&Cluster, &Report) -> Result<()>,
+) -> Result<()> {
+    let (network, image) = create_network_and_image(suite)?;
     let servers = [Server::create(&network, &image, 1)?, Server::create(&network, &image, 2)?];
     let report = Report::new(pause.then(|| network.login_hint()));
-    let cluster = Cluster { network, servers, bin_dir: bin_dir.into(), package: package.into() };
+    let cluster = Cluster { network, servers, bin_dir: bin_dir.into() };
 
-    let outcome = run_checks(&cluster, &report);
+    let outcome = checks(&cluster, &report);
     for server in &cluster.servers {
         server.save_journal();
     }
@@ -89,10 +97,11 @@ fn create_network_and_image(suite: &str) -> Result<(Arc<Network>, Image)> {
     Ok((Arc::new(network), image))
 }
 
-fn run_checks(cluster: &Cluster, report: &Report) -> Result<()> {
+fn run_checks(cluster: &Cluster, package: &Path, report: &Report) -> Result<()> {
     report.require("the machines boot", || cluster.boot())?;
-    report.require("init installs the first manager over SSH", || cluster.init())?;
-    report.require("node add installs a worker over SSH", || cluster.add_worker())?;
+    report.require("the NFS servers start", || cluster.start_nfs_servers())?;
+    report.require("init installs the first manager over SSH", || cluster.init(package))?;
+    report.require("node add installs a worker over SSH", || cluster.add_worker(package))?;
     report.require("the stack deploys", || cluster.deploy_stack())?;
     report.require("standalone containers start", || probes::start_standalone(cluster))?;
     report.require("the database accepts writes", || database::create_tables(cluster))?;
@@ -106,6 +115,15 @@ fn run_checks(cluster: &Cluster, report: &Report) -> Result<()> {
         outage::cut_power(cluster, server, report)?;
     }
     report.require("node rm --uninstall removes the worker", || cluster.remove_worker())
+}
+
+/// Parses the arguments of a suite that cannot select tests.
+fn parse_flags(args: &[String]) -> Result<Options> {
+    let options = parse(args)?;
+    if let Some(arg) = options.prefixes.first() {
+        bail!("expected --bin-dir or --pause, but got {arg}");
+    }
+    Ok(options)
 }
 
 fn parse(args: &[String]) -> Result<Options> {
@@ -124,17 +142,22 @@ fn parse(args: &[String]) -> Result<Options> {
     Ok(options)
 }
 
-/// Returns the directory of the selected binaries, and a new Debian package of them.
-fn build_package(options: &Options) -> Result<(PathBuf, PathBuf)> {
+/// Returns the directory of the selected binaries.
+fn build_binaries(options: &Options) -> Result<PathBuf> {
     if !setup::is_root()? {
         bail!("this suite requires root");
     }
     super::prepare()?;
 
-    let bin_dir = match &options.bin_dir {
-        Some(dir) => dir.canonicalize().with_context(|| format!("{} not found", dir.display()))?,
-        None => Compiler::Rustc.build("--bins")?,
-    };
+    match &options.bin_dir {
+        Some(dir) => dir.canonicalize().with_context(|| format!("{} not found", dir.display())),
+        None => Compiler::Rustc.build("--bins"),
+    }
+}
+
+/// Returns the directory of the selected binaries, and a new Debian package of them.
+fn build_package(options: &Options) -> Result<(PathBuf, PathBuf)> {
+    let bin_dir = build_binaries(options)?;
     let output = workspace::metadata()?.target_dir.join("vm/package");
     let package = package::build_debian(&bin_dir, &output)?;
     Ok((bin_dir, package))

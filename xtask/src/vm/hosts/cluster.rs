@@ -1,7 +1,7 @@
 //! The operator's steps: creating the cluster from a workstation, deploying to it, and removing a
 //! node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
@@ -37,13 +37,12 @@ const LIST_REMAINS: &str = "
     nft list ruleset 2>/dev/null | grep -i swarm || :
     grep swarmd /proc/mounts || :";
 
-/// The two machines and the software to install on them.
+/// The two machines and the operator's workstation.
 pub struct Cluster {
     pub network: Arc<Network>,
     /// The manager and the worker.
     pub servers: [Server; 2],
     pub bin_dir: PathBuf,
-    pub package: PathBuf,
 }
 
 impl Cluster {
@@ -71,7 +70,7 @@ impl Cluster {
         })
     }
 
-    /// Boots both machines and starts their NFS servers.
+    /// Boots both machines.
     pub fn boot(&self) -> Result<()> {
         // Both are powered on before the first wait, so that they boot in parallel.
         for server in &self.servers {
@@ -80,20 +79,24 @@ impl Cluster {
         for server in &self.servers {
             server.wait_for_boot()?;
         }
+        Ok(())
+    }
 
+    /// Exports `/srv/share` on both machines.
+    pub fn start_nfs_servers(&self) -> Result<()> {
         self.on_both(|server| server.run(START_NFS_SERVER).map(drop))
     }
 
     /// Creates the cluster and the workstation's context.
-    pub fn init(&self) -> Result<()> {
+    pub fn init(&self, package: &Path) -> Result<()> {
         // With the default heartbeat, a busy emulator would be considered down.
         let mut init = self.swarmctl("init admin@vm1 --dispatcher-heartbeat 15s --package");
-        process::run(init.arg(&self.package))
+        process::run(init.arg(package))
     }
 
     /// Adds the second machine as a worker.
-    pub fn add_worker(&self) -> Result<()> {
-        process::run(self.swarmctl("node add admin@vm2 --package").arg(&self.package))?;
+    pub fn add_worker(&self, package: &Path) -> Result<()> {
+        process::run(self.swarmctl("node add admin@vm2 --package").arg(package))?;
         self.wait_until_ready()
     }
 
@@ -159,7 +162,7 @@ impl Cluster {
     }
 
     /// Runs a script that builds an image archive, and loads the archive on the machines.
-    fn load_image(&self, script: &str, servers: &[&Server]) -> Result<()> {
+    pub fn load_image(&self, script: &str, servers: &[&Server]) -> Result<()> {
         let archive = self.network.directory.join("image.tar");
         process::capture(Command::new("sh").arg(workspace::root().join(script)).arg(&archive))?;
 
