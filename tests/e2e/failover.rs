@@ -236,4 +236,13 @@ fn returning_manager_reports_writes_that_a_revert_has_lost() {
         let output = cluster.ctl(&witness, &["config", "ls", "--format", "{{.Name}}"]);
         if output.stdout.trim() == "kept" { Ok(()) } else { Err(format!("{output:?}")) }
     });
+
+    cluster.ctl(outdated, &["node", "demote", &witness]).ok();
+    eventually("the demoted node still reports the loss", || {
+        let is_worker =
+            cluster.ctl(&witness, &["node", "ls"]).stderr.contains("this node is a worker");
+        let output = cluster.ctl(&witness, &["doctor"]);
+        let is_reported = is_worker && output.stdout.contains("raft.diverged-");
+        if is_reported { Ok(()) } else { Err(format!("{output:?}")) }
+    });
 }

@@ -73,6 +73,45 @@ fn volumes_that_have_moved_survive_a_revert_of_the_only_manager() {
 
 #[test]
 #[ignore = "needs root"]
+fn worker_that_a_reverted_manager_has_forgotten_is_reported() {
+    let cluster = Cluster::unjoined(2);
+    cluster.ctl("m1", &["init"]).ok();
+    cluster.lab_command("snapshot", &["m1"]).ok();
+    let token = cluster.ctl("m1", &["join-token", "--quiet", "worker"]).ok();
+    cluster.ctl("m2", &["join", "--token", token.trim(), &cluster.address("m1")]).ok();
+
+    cluster.lab_command("fault", &["revert-disk", "m1"]).ok();
+
+    let cause = format!("it connects from {}", cluster.address("m2"));
+    wait_for_output(&cluster, "m1", "swarmctl doctor", &cause);
+}
+
+/// The only witness returns after the manager has overtaken the lost change and begun another term.
+#[test]
+#[ignore = "needs root"]
+fn late_worker_reveals_a_revert_of_the_only_manager() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.lab_command("snapshot", &["m1"]).ok();
+    cluster.create_idle("lost", ON_WORKER);
+    cluster.wait_container("lost", "w1");
+
+    // A singleton waits for a lease, which arrives together with the version of the state.
+    cluster.create_idle("singleton", &format!("{ON_WORKER} --singleton"));
+    cluster.wait_container("singleton", "w1");
+
+    cluster.lab_command("fault", &["partition", "w1"]).ok();
+    cluster.lab_command("fault", &["revert-disk", "m1"]).ok();
+    let overtake = "for n in $(seq 60); do swarmctl node update --label-add n=$n m1 || exit; done";
+    wait_for_output(&cluster, "m1", &format!("{overtake}; echo overtaken"), "overtaken");
+    cluster.lab_command("kill", &["m1"]).ok();
+    cluster.lab_command("start", &["m1"]).ok();
+
+    cluster.lab_command("heal", &["w1"]).ok();
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "the managers have lost");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
     let cluster = Cluster::on_lan(1, 1);
     cluster.create_idle("db", &format!("{ON_WORKER} --mount type=volume,src=data,dst=/data"));

@@ -230,9 +230,7 @@ impl Agent {
         let prefetches = cancel.child_token().run_until_cancelled_owned(prefetches);
         actors.spawn("image prefetch", prefetches.map(drop));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
-        let versions = machine.clone().store_seen_version();
-        let versions = cancel.child_token().run_until_cancelled_owned(versions);
-        actors.spawn("seen version", versions.map(drop));
+        actors.spawn("seen version", machine.clone().store_seen_version(cancel.child_token()));
         let stamps = machine.clone().advance_stamp(session.clone(), status_queue.clone());
         actors
             .spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));

@@ -21,6 +21,7 @@ use swarm_disk::checksum;
 use swarm_rpc::StateVersion;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 use crate::session_state::SessionState;
 use crate::tasks::status_queue::StatusQueue;
@@ -134,19 +135,26 @@ impl LocalMachine {
         *self.seen_version.borrow()
     }
 
-    /// Stores the version of the cluster state after it has changed. Runs until dropped.
-    pub(crate) async fn store_seen_version(self: Arc<Self>) {
+    /// Stores the version of the cluster state after it has changed. Runs until canceled, and
+    /// then stores a pending change.
+    pub(crate) async fn store_seen_version(self: Arc<Self>, cancel: CancellationToken) {
         let mut versions = self.seen_version.subscribe();
         versions.mark_changed();
 
-        while versions.changed().await.is_ok() {
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = versions.changed() => {}
+                () = cancel.cancelled() => return,
+            }
+
             let Some(version) = *versions.borrow_and_update() else { continue };
             let content = checksum::append(&version.encode_to_vec());
             if let Err(error) = self.write(VERSION_FILE, content).await {
                 tracing::debug!(%error, "failed to store the version of the cluster state");
             }
 
-            tokio::time::sleep(VERSION_INTERVAL).await;
+            cancel.run_until_cancelled(tokio::time::sleep(VERSION_INTERVAL)).await;
         }
     }
 
@@ -278,9 +286,12 @@ mod tests {
         let machine = open();
         assert_eq!(machine.seen_version(), None);
 
-        let version = StateVersion { index: 50, term_start: 10, recovery_id: 7 };
+        let version =
+            StateVersion { index: 50, term_start: 10, recovery_id: 7, term_checksum: Some(3) };
         machine.record_seen_version(version);
-        tokio::time::timeout(VERSION_INTERVAL, machine.store_seen_version()).await.unwrap_err();
+        let cancel = CancellationToken::new();
+        cancel.cancel();
+        machine.store_seen_version(cancel).await;
 
         assert_eq!(open().seen_version(), Some(version));
     }

@@ -36,6 +36,12 @@ impl Node {
         self.labels()?.get(CLUSTER_REVERTED_LABEL).map(String::as_str)
     }
 
+    /// Sets [`CLUSTER_REVERTED_LABEL`].
+    pub fn set_revert_witness(&mut self, witness: &str) {
+        let annotations = self.spec.get_or_insert_default().annotations.get_or_insert_default();
+        annotations.labels.insert(CLUSTER_REVERTED_LABEL.into(), witness.into());
+    }
+
     /// Returns whether the node is drained, but keeps its managed volumes.
     pub fn is_in_maintenance(&self) -> bool {
         self.availability() == NodeAvailability::Drain

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-pub use self::storage::is_diverged_store;
+pub use self::storage::find_diverged_store;
 use crate::feature::{Environment, FeatureList, Features};
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;

@@ -1,10 +1,12 @@
 //! The leader's list of problems: those of the cluster's checks, and those that the nodes report.
 
+mod forgotten_nodes;
 pub(crate) mod managers;
 pub(crate) mod monitor;
 mod requests;
 pub(crate) mod rpc;
 
+use swarm_access::authorize::UnknownNodes;
 use swarm_controller::clock::Clock;
 use swarm_problem::list::root_causes;
 use swarm_problem::{Checks, Depth, Problem};
@@ -40,6 +42,8 @@ pub(crate) struct ProblemList {
     pub clock: Clock,
     pub checks: Checks<View>,
     pub leader_state: LeaderWatch,
+    /// Filled by the authorizer of the manager's services.
+    pub unknown_nodes: UnknownNodes,
 }
 
 impl ProblemList {
@@ -48,8 +52,11 @@ impl ProblemList {
         let mut checks = core.problem_checks.clone();
         checks.add(requests::FailingRequests(leader_state.clone()));
 
+        let unknown_nodes = UnknownNodes::default();
+        checks.add(forgotten_nodes::ForgottenNodes(unknown_nodes.clone()));
+
         let store = core.context.store.clone();
-        Self { store, clock: core.context.clock.clone(), checks, leader_state }
+        Self { store, clock: core.context.clock.clone(), checks, leader_state, unknown_nodes }
     }
 
     /// Returns the problems without their consequences, or `None` if this manager does not lead.

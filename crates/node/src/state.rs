@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use swarm_ca::{CaError, Identity, RecoveryKey, StoredIdentity};
 use swarm_manager::DataKeys;
+use swarm_manager::manager::find_diverged_store;
 
 use crate::state::data_keys::DataKeyFile;
 use crate::state::settings::Settings;
@@ -146,7 +147,7 @@ impl StateDir {
 
     /// Deletes the Raft store and its keys after the node is demoted.
     pub fn remove_manager_state(&self) -> Result<(), VaultError> {
-        remove_tree(&self.raft_dir())?;
+        remove_stores(&self.raft_dir())?;
         remove_tree(&self.snapshot_dir())?;
         remove_tree(&self.scanner_dir())?;
 
@@ -168,6 +169,22 @@ impl StateDir {
         self.vault.clear_keys();
         Ok(())
     }
+}
+
+/// Removes `raft_dir`. A diverged store remains as an empty directory: a worker must not keep its
+/// secrets, but a demotion must not end the report of the lost writes.
+fn remove_stores(raft_dir: &Path) -> io::Result<()> {
+    let Some(diverged) = find_diverged_store(raft_dir)? else { return remove_tree(raft_dir) };
+
+    for entry in diverged.read_dir()?.chain(raft_dir.read_dir()?) {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() {
+            remove_file(&entry.path())?;
+        } else if entry.path() != diverged {
+            remove_tree(&entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {

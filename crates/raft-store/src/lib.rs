@@ -38,6 +38,7 @@ pub use tables::change::{Action, Change, Commit};
 pub use tables::selector::Selector;
 pub use tables::subscription::{Lagged, Subscription};
 pub use tables::summary::TaskSummary;
+pub use tables::terms::Position;
 pub use tables::transaction::Transaction;
 pub use tables::view::View;
 pub use transport::{ChunkStream, RaftRpc, Transport, TransportError};

@@ -63,6 +63,10 @@ impl Store {
         Self::with_mode(publisher, StoreMode::Standalone { write_lock: Mutex::new(()) })
     }
 
+    pub(crate) fn publisher(&self) -> Arc<Publisher> {
+        Arc::clone(&self.0.publisher)
+    }
+
     /// Creates the store for a replica.
     pub(crate) fn replicated(
         publisher: Arc<Publisher>,

@@ -13,6 +13,7 @@ pub(crate) mod selector;
 pub(crate) mod state;
 pub(crate) mod subscription;
 pub(crate) mod summary;
+pub(crate) mod terms;
 pub(crate) mod transaction;
 pub(crate) mod version;
 pub(crate) mod view;

@@ -12,6 +12,7 @@ use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::body::Body;
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Status};
 
 use crate::audit::{PendingEvent, Recorder};
@@ -19,9 +20,11 @@ use crate::error::ApiError;
 use swarm_controller::clock::Clock;
 
 mod guard;
+mod unknown_nodes;
 
 pub use guard::AuthService;
 pub use swarm_rpc::schema::{Effect, RequiredRole, effect, required_role};
+pub use unknown_nodes::UnknownNodes;
 
 /// Authorizes callers against the latest store view.
 #[derive(Clone)]
@@ -29,18 +32,30 @@ pub struct Authorizer {
     store: Store,
     cluster_id: String,
     recorder: Recorder,
+    unknown_nodes: UnknownNodes,
     clock: Clock,
 }
 
 impl Authorizer {
     /// Creates an authorizer for the cluster `cluster_id`.
     pub fn new(store: Store, cluster_id: String) -> Self {
-        Self { store, cluster_id, recorder: Recorder::default(), clock: Clock::system() }
+        Self {
+            store,
+            cluster_id,
+            recorder: Recorder::default(),
+            unknown_nodes: UnknownNodes::default(),
+            clock: Clock::system(),
+        }
     }
 
     /// Sets the recorder for audit events, including denied client requests.
     pub fn with_recorder(self, recorder: Recorder) -> Self {
         Self { recorder, ..self }
+    }
+
+    /// Sets the list that receives the rejected nodes which the store does not know.
+    pub fn with_unknown_nodes(self, unknown_nodes: UnknownNodes) -> Self {
+        Self { unknown_nodes, ..self }
     }
 
     /// Checks that the caller has the required role, based on this manager's current state.
@@ -79,6 +94,16 @@ impl Authorizer {
         };
 
         let result = self.authorize_call(caller, required, path);
+        if result.is_err()
+            && let Caller::Node { node_id, cluster_id, .. } = caller
+            && *cluster_id == self.cluster_id
+        {
+            let connection = request.extensions().get::<TcpConnectInfo>();
+            let source =
+                connection.and_then(|info| info.remote_addr).map(|addr| addr.ip().to_canonical());
+            self.unknown_nodes.record(&self.store.view(), Id::new(node_id), source);
+        }
+
         let is_recorded = match result {
             Ok(()) => matches!(effect(path), Some(Effect::Audited | Effect::AuditedBeforeCall)),
             Err(_) => matches!(caller, Caller::Client { .. }),

@@ -196,6 +196,7 @@ pub async fn remove(
             revoke_certificate(tx, &node, now)?;
             orphan_tasks(tx, node.id(), now)?;
             tx.remove::<Node>(node.id())?;
+            move_revert_label(tx, &node)?;
             Ok(hostname::release(tx, &node)?)
         })
         .await?;
@@ -206,6 +207,16 @@ pub async fn remove(
         warnings.extend(check.cluster_warnings(&before, &after));
     }
     Ok(RemoveNodeResponse { warnings })
+}
+
+/// Keeps the report of a revert, whose remedy can include the removal of the node with its label.
+fn move_revert_label(tx: &mut Transaction, removed: &Node) -> Result<(), ApiError> {
+    let Some(witness) = removed.revert_witness() else { return Ok(()) };
+    let manager = tx.view().all::<Node>().find(|node| node.role() == NodeRole::Manager);
+    let Some(mut manager) = manager.cloned() else { return Ok(()) };
+
+    manager.set_revert_witness(witness);
+    Ok(tx.update(manager)?)
 }
 
 /// Waits while the node is meant to be a worker but is still a manager.

@@ -2,8 +2,8 @@
 //!
 //! Only the other nodes can know. Each presents the last version of the state that a leader has sent
 //! it. A comparison with the current version would miss a revert as soon as the managers have
-//! committed as many changes as they have lost, so it is compared with the highest version that
-//! this node can have received.
+//! committed as many changes as they have lost, so it is compared with the terms of the state, and
+//! with the highest version that this node can have received.
 //!
 //! A label records the revert until an admin removes it. No task is stopped, because a worker may lie.
 
@@ -15,7 +15,7 @@ use swarm_api::volume::CLUSTER_REVERTED_LABEL;
 use swarm_api::{Node, NodeRole};
 use swarm_problem::node::CLUSTER_REVERTED;
 use swarm_problem::{Object, Report};
-use swarm_raft_store::{StoreError, View};
+use swarm_raft_store::{Position, StoreError, View};
 use swarm_rpc::StateVersion;
 
 use crate::Shared;
@@ -53,16 +53,21 @@ impl SentVersions {
 
     /// A deposed leader can apply entries of its successor before its dispatcher has stopped.
     fn is_own_term(&self, view: &View) -> bool {
-        view.term_start() == self.initial.term_start
+        view.position().term_start == self.initial.term_start
     }
 
-    /// Returns whether no leader in the history of this state has sent `seen` to the node.
-    fn is_lost(&self, node_id: &Id<Node>, seen: StateVersion) -> bool {
+    /// Returns whether no leader in the history of `view` has sent `seen` to the node.
+    fn is_lost(&self, view: &View, node_id: &Id<Node>, seen: StateVersion) -> bool {
         let initial = self.initial;
 
         // The user who recovers a cluster has accepted the loss of later changes.
         if initial.recovery_id != seen.recovery_id {
-            return initial.recovery_id == 0;
+            return seen.recovery_id > initial.recovery_id;
+        }
+
+        let StateVersion { index, term_start, term_checksum, .. } = seen;
+        if view.contradicts(Position { index, term_start, term_checksum }) {
+            return true;
         }
 
         if initial.term_start != 0 && initial.term_start != seen.term_start {
@@ -76,11 +81,9 @@ impl SentVersions {
 }
 
 fn version_of(view: &View) -> StateVersion {
-    StateVersion {
-        index: view.version(),
-        term_start: view.term_start(),
-        recovery_id: view.cluster().map_or(0, |cluster| cluster.recovery_id),
-    }
+    let Position { index, term_start, term_checksum } = view.position();
+    let recovery_id = view.cluster().map_or(0, |cluster| cluster.recovery_id);
+    StateVersion { index, term_start, recovery_id, term_checksum }
 }
 
 /// Returns the node that has the label, and the name of the witness.
@@ -96,7 +99,10 @@ pub(crate) async fn check(
     seen: Option<StateVersion>,
 ) -> Result<(), StoreError> {
     let versions = &shared.sent_versions;
-    let Some(seen) = seen.filter(|seen| versions.is_lost(node_id, *seen)) else { return Ok(()) };
+    let Some(seen) = seen else { return Ok(()) };
+    if !versions.is_lost(&shared.store.view(), node_id, seen) {
+        return Ok(());
+    }
 
     // The node may also have met a newer leader. This one then cannot commit in its own term.
     let commit = shared.store.transact(shared.clock.now(), |tx| {
@@ -109,9 +115,7 @@ pub(crate) async fn check(
         // The witness may be a removed node that the revert has brought back, to be removed again.
         let manager = view.all::<Node>().find(|node| node.role() == NodeRole::Manager);
         let mut node = manager.unwrap_or(witness).clone();
-
-        let annotations = node.spec.get_or_insert_default().annotations.get_or_insert_default();
-        annotations.labels.insert(CLUSTER_REVERTED_LABEL.into(), witness.trusted_name().into());
+        node.set_revert_witness(witness.trusted_name());
         tx.update(node)?;
         Ok::<bool, StoreError>(true)
     });
@@ -144,11 +148,12 @@ mod tests {
     use super::*;
 
     fn version(term_start: u64, index: u64) -> StateVersion {
-        StateVersion { index, term_start, recovery_id: 0 }
+        StateVersion { index, term_start, ..StateVersion::default() }
     }
 
     fn is_lost(initial: StateVersion, seen: StateVersion) -> bool {
-        SentVersions { initial, latest: Mutex::default() }.is_lost(Id::new("a"), seen)
+        let versions = SentVersions { initial, latest: Mutex::default() };
+        versions.is_lost(&View::default(), Id::new("a"), seen)
     }
 
     #[test]
@@ -166,5 +171,9 @@ mod tests {
 
         assert!(!is_lost(recovered, version(10, 90)));
         assert!(is_lost(version(100, 100), recovered));
+
+        let recovered_again = StateVersion { recovery_id: 8, ..version(60, 63) };
+        assert!(!is_lost(recovered_again, recovered));
+        assert!(is_lost(recovered, recovered_again));
     }
 }

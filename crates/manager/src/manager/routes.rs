@@ -72,7 +72,9 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let clock = &inner.clock;
     let recorder = &inner.audit_recorder;
     let cluster_id = inner.credentials.identity().cluster_id.clone();
-    let authorizer = Authorizer::new(store.clone(), cluster_id).with_recorder(recorder.clone());
+    let authorizer = Authorizer::new(store.clone(), cluster_id)
+        .with_recorder(recorder.clone())
+        .with_unknown_nodes(inner.problems.unknown_nodes.clone());
     let managers = Managers::Replicated(inner.replica.clone());
     let leader_state = &inner.leader_state;
 

@@ -1,6 +1,7 @@
 //! Opens the store.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use swarm_raft_store::{Replica, ReplicaConfig, StoreError};
@@ -12,8 +13,24 @@ use crate::raft::service::PeerTransport;
 /// Start of the extension of a store that was moved aside with writes that the cluster has lost.
 const DIVERGED: &str = "diverged";
 
-/// Returns whether `path` is a former store with writes that the other managers have lost.
-pub fn is_diverged_store(path: &Path) -> bool {
+/// Returns a former store in `raft_dir` with writes that the other managers have lost. Blocking.
+pub fn find_diverged_store(raft_dir: &Path) -> io::Result<Option<PathBuf>> {
+    let entries = match raft_dir.read_dir() {
+        // A worker has no such directory.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        result => result?,
+    };
+
+    for entry in entries {
+        let path = entry?.path();
+        if is_diverged_store(&path) {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}
+
+fn is_diverged_store(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.to_string_lossy().starts_with(DIVERGED))
 }
 

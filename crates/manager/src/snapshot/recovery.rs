@@ -212,7 +212,7 @@ pub fn restore(
         }
         skip_volume_generations(tx, UnixTime::from(now))?;
         install_sole_manager(tx, new_manager, raft_id)?;
-        set_recovery_id(tx, raft_id)?;
+        set_recovery_id(tx, raft_id, now)?;
         if !new_manager.has_consent {
             await_confirmation(tx, Id::new(&new_manager.node_id))?;
         }
@@ -273,9 +273,15 @@ fn skip_volume_generations(tx: &mut Transaction, now: UnixTime) -> Result<(), Ap
 
 /// Gives the cluster its own identity in backup targets. The original cluster, or a rehearsal from
 /// the same snapshot, may be running too, and retention must not delete its backups.
-fn set_recovery_id(tx: &mut Transaction, random_id: u64) -> Result<(), ApiError> {
+fn set_recovery_id(tx: &mut Transaction, random: u64, now: SystemTime) -> Result<(), ApiError> {
+    const RANDOM_BITS: u32 = 24;
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
-    cluster.recovery_id = random_id;
+
+    // The IDs increase, so that a node can reveal a revert that has undone a recovery. A counter
+    // would repeat when the same snapshot is restored twice.
+    let seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let order = seconds.max((cluster.recovery_id >> RANDOM_BITS) + 1);
+    cluster.recovery_id = (order << RANDOM_BITS) | (random % (1 << RANDOM_BITS));
     tx.update(cluster)?;
     Ok(())
 }

@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use swarm_api::time::UnixTime;
-use swarm_manager::manager::is_diverged_store;
-use swarm_problem::{Check, Kind, Object, Report, Severity};
+use swarm_manager::manager::find_diverged_store;
+use swarm_problem::{CHECK_FAILED, Check, Kind, Object, Report, Severity};
 
 const WRITES_LOST: Kind = Kind::new(
     "writes-lost",
@@ -24,11 +24,16 @@ impl Check<PathBuf> for LostWrites {
     }
 
     fn check(&self, raft_dir: &PathBuf, _now: UnixTime, report: &mut Report) {
-        // A worker has no such directory, and a manager that cannot read it exits.
-        let Ok(entries) = raft_dir.read_dir() else { return };
-
-        let mut paths = entries.flatten().map(|entry| entry.path());
-        let Some(store) = paths.find(|path| is_diverged_store(path)) else { return };
+        let store = match find_diverged_store(raft_dir) {
+            Ok(Some(store)) => store,
+            Ok(None) => return,
+            Err(error) => {
+                let object = Object::named("check", WRITES_LOST.code);
+                let cause = format!("failed to list {}: {error}", raft_dir.display());
+                report.add(&CHECK_FAILED, object, cause, "check the disk and the swarmd log");
+                return;
+            }
+        };
 
         let cause = "this manager had committed changes that the cluster has lost, because another \
                      manager was reverted to a snapshot while this one was down";
@@ -44,6 +49,13 @@ impl Check<PathBuf> for LostWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unreadable_directory_fails_the_check() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let problems = LostWrites.problems(&file.path().to_owned(), UnixTime::EPOCH);
+        assert_eq!(problems[0].code, CHECK_FAILED.code);
+    }
 
     #[test]
     fn only_a_diverged_store_is_reported() {

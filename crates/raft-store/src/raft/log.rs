@@ -102,8 +102,8 @@ struct Tail {
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
-    /// Whether `committed` has changed since it was persisted. It is written with the next batch
-    /// and never triggers an fsync.
+    /// Whether `committed` has changed since it was persisted. It is written with the next batch,
+    /// or after a delay: see `witnessed`.
     committed_dirty: bool,
     /// Start of the batch that is being written, if any.
     writing_since: Option<Instant>,
@@ -539,6 +539,12 @@ impl RaftLogStorage<Types> for Log {
         let mut tail = self.0.tail();
         tail.committed = committed;
         tail.committed_dirty = true;
+
+        // Only the commit index distinguishes an entry that other members have lost from one that a
+        // new leader may replace.
+        if !tail.witnessed.is_empty() {
+            self.0.witnessed_changed.notify_one();
+        }
         Ok(())
     }
 

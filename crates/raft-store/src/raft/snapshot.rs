@@ -123,6 +123,12 @@ pub(crate) struct SnapshotDecoder {
 }
 
 impl SnapshotDecoder {
+    pub(crate) fn new(header: &SnapshotHeader) -> Self {
+        let mut decoder = Self::default();
+        decoder.state.terms = header.terms.clone().into();
+        decoder
+    }
+
     pub(crate) fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), WireError> {
         self.pending.extend_from_slice(chunk);
 
@@ -317,9 +323,9 @@ impl SnapshotFile {
         let header = SnapshotHeader::decode(&*header).map_err(|_| malformed())?;
         check_readable(&header.cluster_version).map_err(unsupported)?;
         let version = header.version;
+        let mut decoder = SnapshotDecoder::new(&header);
         let meta = header.into_meta().map_err(|_| malformed())?;
 
-        let mut decoder = SnapshotDecoder::default();
         let end = loop {
             match frames.next_unsealed(&self.sealer)? {
                 (DATA_FRAME, chunk) => decoder.add_chunk(&chunk).map_err(|_| malformed())?,

@@ -101,11 +101,13 @@ impl StateMachine {
         match applied {
             Ok(applied) => {
                 self.state = applied.state;
+                self.state.identify_term(&command.0);
                 let commit = Commit { version: index, changes: applied.changes };
                 self.publisher.commit(Arc::clone(&self.state), commit);
                 Ok(Reply(Ok(())))
             }
             Err(error) => {
+                self.state.identify_term(&command.0);
                 self.advance_version(index);
                 Ok(Reply(Err(error)))
             }
@@ -134,13 +136,16 @@ impl RaftStateMachine<Types> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let index = entry.log_id.index;
+            if self.last_applied.is_some_and(|last| last.leader_id != entry.log_id.leader_id) {
+                Arc::make_mut(&mut self.state).terms.begin(index);
+            }
+
             let reply = match &entry.payload {
                 EntryPayload::Normal(command) if command.0.len() >= LARGE_COMMAND_BYTES => {
                     run_long_computation(|| self.apply_command(entry.log_id, command))?
                 }
                 EntryPayload::Normal(command) => self.apply_command(entry.log_id, command)?,
                 EntryPayload::Blank => {
-                    Arc::make_mut(&mut self.state).term_start = index;
                     self.advance_version(index);
                     Reply(Ok(()))
                 }

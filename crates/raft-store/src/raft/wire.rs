@@ -21,6 +21,7 @@ use super::{
     Command, Entry, LogId, Membership, NodeAddress, SnapshotMeta, StoredMembership, Types, Vote,
 };
 use crate::tables::state::State;
+use crate::tables::terms::{Position, Term};
 
 /// Error for a message that is corrupted or was sent by an incompatible version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,6 +108,9 @@ pub(crate) struct WireAppendRequest {
     /// Checksum of the entry `prev_log_id`, if the leader has it in memory.
     #[prost(fixed32, optional, tag = "7")]
     pub(crate) prev_checksum: Option<u32>,
+    /// Position of the entry `prev_log_id`, if the leader has applied it.
+    #[prost(message, optional, tag = "8")]
+    pub(crate) prev_position: Option<Position>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -330,6 +334,8 @@ pub(crate) struct SnapshotHeader {
     /// See `Cluster.cluster_version`. A reader checks it before it decodes anything else.
     #[prost(string, tag = "5")]
     pub(crate) cluster_version: String,
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) terms: Vec<Term>,
 }
 
 /// Frame of a snapshot stream: one begin frame, followed by data frames and one end frame.
@@ -497,6 +503,7 @@ impl SnapshotHeader {
             membership: Some(meta.last_membership.membership().into()),
             version: state.version,
             cluster_version: state.recorded_version(),
+            terms: state.terms.to_vec(),
         }
     }
 
@@ -538,6 +545,7 @@ impl WireAppendRequest {
             leader_commit: request.leader_commit.as_ref().map(Into::into),
             heartbeat: None,
             prev_checksum: None,
+            prev_position: None,
         }
     }
 

@@ -369,7 +369,10 @@ impl Committer {
 
         let index = finished.index();
         let command = finished.encode_command();
-        let FinishedBatch { base, applied, .. } = finished;
+        let FinishedBatch { base, mut applied, .. } = finished;
+
+        // The next batch is based on this state, so the state machine must find nothing to change.
+        applied.state.identify_term(&command);
         let state = Arc::clone(&applied.state);
         let position = (term, index);
         self.precomputed.put(Precomputed { position, command: command.clone(), base, applied });

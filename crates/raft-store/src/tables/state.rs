@@ -17,6 +17,7 @@ use super::node_index::NodeIndex;
 use super::object;
 use super::object::KIND_COUNT;
 use super::summary::TaskSummaries;
+use super::terms::Terms;
 use crate::tables::change::{Action, Change};
 
 /// Number of request IDs retained for deduplication. This covers minutes at full load, and clients
@@ -267,8 +268,7 @@ fn config_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &Id<Config>> {
 #[derive(Clone, Default)]
 pub(crate) struct State {
     pub(crate) version: u64,
-    /// See [`crate::View::term_start`].
-    pub(crate) term_start: u64,
+    pub(crate) terms: Terms,
     tables: [Table; KIND_COUNT],
     indexes: Indexes,
     /// Applied requests, indexed by ID for lookup and by version for eviction.
@@ -280,6 +280,13 @@ impl State {
     pub(crate) fn table(&self, kind: Kind) -> &Table {
         // Kinds are numbered consecutively from 0 to `KIND_COUNT - 1`.
         &self.tables[kind as usize]
+    }
+
+    /// Records the checksum of the encoded `command` if it is the first of its term.
+    pub(crate) fn identify_term(self: &mut Arc<Self>, command: &[u8]) {
+        if self.terms.needs_checksum() {
+            Arc::make_mut(self).terms.set_checksum(command);
+        }
     }
 
     /// Returns the version at which the request was applied, if it is still retained.

@@ -15,6 +15,7 @@ use swarm_api::{
 use super::key::Key;
 use super::state::{State, UNASSIGNED};
 use super::summary::TaskSummary;
+use super::terms::Position;
 use crate::error::ResolveError;
 
 /// Name of the singleton cluster object.
@@ -77,10 +78,20 @@ impl View {
         self.0.version
     }
 
-    /// Returns the log index of the blank entry with which the leader of the last applied entry
-    /// began its term. Snapshots do not store it, so it is 0 if that entry was part of one.
-    pub fn term_start(&self) -> u64 {
-        self.0.term_start
+    /// Returns the position of the last applied entry.
+    pub fn position(&self) -> Position {
+        self.0.terms.position(self.0.version)
+    }
+
+    /// Returns the position of the entry `index`, or `None` if it has not been applied.
+    pub(crate) fn position_of(&self, index: u64) -> Option<Position> {
+        (index <= self.0.version).then(|| self.0.terms.position(index))
+    }
+
+    /// Returns whether this view and one at `position` cannot be versions of the same history,
+    /// which proves that committed entries were lost.
+    pub fn contradicts(&self, position: Position) -> bool {
+        self.0.terms.contradict(self.0.version, position)
     }
 
     /// Returns whether one view is a clone of the other.

@@ -45,6 +45,25 @@ async fn worker_cannot_operate_swarm() {
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
 }
 
+#[tokio::test(start_paused = true)]
+async fn remembers_an_unknown_node_while_it_calls() {
+    let store = store().await;
+    let unknown = UnknownNodes::default();
+    let authorizer =
+        Authorizer::new(store.clone(), "c1".into()).with_unknown_nodes(unknown.clone());
+
+    for id in ["w", "gone", "forgotten"] {
+        let request = http::Request::post("/swarm.v1.NodeCa/RenewCertificate");
+        let request = request.extension(node_caller(id, NodeRole::Worker));
+        let result = authorizer.authorize_request(&mut request.body(Body::empty()).unwrap());
+        assert_eq!(result.is_ok(), id == "w");
+    }
+    assert_eq!(unknown.list(&store.view()), [(IdBuf::new("forgotten"), None)]);
+
+    tokio::time::advance(std::time::Duration::from_secs(60)).await;
+    assert_eq!(unknown.list(&store.view()), []);
+}
+
 #[tokio::test]
 async fn denies_removed_node() {
     let status =

@@ -39,6 +39,20 @@ async fn rejects_demotion_of_last_manager() {
 }
 
 #[tokio::test]
+async fn removal_does_not_acknowledge_a_revert() {
+    let context = test_context().await;
+    add_node(&context, node_with_role("m1", NodeRole::Manager, NodeState::NodeReady)).await;
+    let mut demoted = node_with_role("m2", NodeRole::Worker, NodeState::NodeReady);
+    demoted.set_revert_witness("w1");
+    add_node(&context, demoted).await;
+
+    node::remove(&context, RemoveNodeRequest { node: "m2".into(), force: true }).await.unwrap();
+
+    let view = context.view().await.unwrap();
+    assert_eq!(view.all::<Node>().find_map(Node::revert_witness), Some("w1"));
+}
+
+#[tokio::test]
 async fn removal_revokes_node_and_orphans_tasks() {
     let context = test_context().await;
     add_node(&context, node_with_role("w1", NodeRole::Worker, NodeState::NodeReady)).await;

@@ -1,7 +1,8 @@
 //! The progress that this member has seen of its peers, which reveals a revert of their disks.
 //!
 //! It is stored, so that it outlasts a power failure of all members. It is added to the next batch
-//! of the log, and so costs a separate sync only at the end of a burst of writes.
+//! of the log, and so costs a separate sync only at the end of a burst of writes. The same sync
+//! stores the commit index.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,6 +33,10 @@ impl Witnessed {
         let WitnessedRecord { members, stamps } = record.unwrap_or_default();
         let members = members.into_iter().map(|(id, progress)| (id, progress.into())).collect();
         Self { members, stamps, is_dirty: false }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
     }
 
     /// Returns the write that stores the changes since the last call, if there are any.
@@ -75,10 +80,15 @@ impl Log {
         self.0.witnessed_changed.notified().await;
         self.0.platform.sleep(FLUSH_DELAY).await;
 
-        if !self.0.tail().witnessed.is_dirty {
+        let is_dirty = {
+            let tail = self.0.tail();
+            tail.witnessed.is_dirty || tail.committed_dirty
+        };
+        if !is_dirty {
             return Ok(());
         }
-        // The writer adds the record to any batch, even an empty one.
+
+        // The writer adds both records to any batch, even an empty one.
         self.write_changes(Vec::new()).await
     }
 }

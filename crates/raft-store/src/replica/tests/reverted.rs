@@ -1,6 +1,7 @@
 //! Replicas that are a copy: of their own earlier disk or memory, or of a running member.
 
 use super::*;
+use crate::OfflineReplica;
 use crate::raft::reversion::Progress;
 use crate::raft::wire::{EntryRecord, LogIdRecord, VoteRecord, WireAppendRequest, WireVoteRequest};
 
@@ -86,30 +87,76 @@ async fn restarted_follower_reveals_a_revert_while_the_leader_is_down() {
     }
 }
 
+/// Commits a write on members 1 and 3, and reverts member 3 while member 1 is down. Returns the
+/// members 2 and 3. Member 1 loses power, so it stores nothing during its shutdown.
+async fn lose_write(cluster: &TestCluster) -> [Replica; 2] {
+    let mut group = cluster.start_group(3).await;
+    let dir = cluster.dir.path();
+    save_image(cluster, &mut group, &dir.join("image")).await;
+
+    cluster.stop(&group.remove(1)).await;
+    write_secret(&wait_for_leader(&group).await, "lost").await.unwrap();
+    wait_until("the write is applied", async || has_secret(&group[0], "lost")).await;
+
+    let version = group[0].store().view().version();
+    wait_until("the commit index is durable", async || {
+        copy_dir(&dir.join("m1"), &dir.join("powered-off"));
+        let copy = OfflineReplica::read(&dir.join("powered-off"), &KEY.into());
+        copy.is_ok_and(|copy| copy.commit_index >= version)
+    })
+    .await;
+
+    for replica in group.iter().rev() {
+        cluster.stop(replica).await;
+    }
+    copy_dir(&dir.join("powered-off"), &dir.join("m1"));
+    copy_dir(&dir.join("image"), &dir.join("m3"));
+    [cluster.open(2).await, cluster.open(3).await]
+}
+
+/// Starts member 1, and asserts that it keeps its store instead of following the `others`.
+async fn assert_diverges(cluster: &TestCluster, others: &[Replica]) {
+    let error = reopen_abandoned(cluster, &cluster.open(1).await, 1).await;
+    assert!(matches!(error, StoreError::Diverged(_)), "{error}");
+
+    let kept = OfflineReplica::read(&cluster.dir.path().join("m1"), &KEY.into()).unwrap();
+    assert!(kept.view.by_name::<Secret>("lost").is_some());
+    for replica in others {
+        cluster.stop(replica).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_a_write_that_the_others_have_lost_stops() {
     let cluster = TestCluster::with_default_timeouts();
-    let mut group = cluster.start_group(3).await;
-    let image = cluster.dir.path().join("image");
-    save_image(&cluster, &mut group, &image).await;
+    let others = lose_write(&cluster).await;
+    wait_for_leader(&others).await;
 
-    // Only members 1 and 3 learn of the write, and member 3 forgets it while member 1 is down.
-    cluster.stop(&group[1]).await;
-    let leader = wait_for_leader(&group[..1]).await;
-    write_secret(&leader, "lost").await.unwrap();
-    cluster.stop(&group[2]).await;
-    cluster.stop(&group[0]).await;
-    copy_dir(&image, &cluster.dir.path().join("m3"));
-    group[1] = cluster.open(2).await;
-    group[2] = cluster.open(3).await;
-    wait_for_leader(&group[1..]).await;
+    assert_diverges(&cluster, &others).await;
+}
 
-    group[0] = cluster.open(1).await;
-    let error = reopen_abandoned(&cluster, &group[0], 1).await;
-    assert!(matches!(error, StoreError::Diverged(_)), "{error}");
-    for replica in &group[1..] {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshot_does_not_replace_a_write_that_the_others_have_lost() {
+    let mut cluster = TestCluster::with_default_timeouts();
+    cluster.snapshot_interval = 20;
+    let others = lose_write(&cluster).await;
+
+    let leader = wait_for_leader(&others).await;
+    for number in 0..60 {
+        write_secret(&leader, &format!("later-{number}")).await.unwrap();
+    }
+    for replica in &others {
+        wait_until("the log is compacted", async || replica.0.log.purged_index() > Some(30)).await;
+    }
+
+    // After a restart, the terms come from the snapshot files.
+    for replica in &others {
         cluster.stop(replica).await;
     }
+    let others = [cluster.open(2).await, cluster.open(3).await];
+    wait_for_leader(&others).await;
+
+    assert_diverges(&cluster, &others).await;
 }
 
 /// Gives the followers what leader 1 sent them after the snapshot of its memory: a blank entry, or
