@@ -303,12 +303,7 @@ impl Replica {
         };
         let timer = ElectionTimer::new(timeouts, platform.clone());
         let peers = Arc::new(Peers::new(raft_id, transport, inner.log.clone(), timer.clone()));
-        let network = PeerFactory {
-            peers: Arc::clone(&peers),
-            platform,
-            timer: timer.clone(),
-            publisher: inner.store.publisher(),
-        };
+        let network = PeerFactory { peers: Arc::clone(&peers), platform, timer: timer.clone() };
 
         let config = Arc::new(inner.config.raft_config()?);
         let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);

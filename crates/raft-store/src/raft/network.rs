@@ -26,7 +26,6 @@ use super::wire::{
 use super::{NodeAddress, Snapshot, SnapshotMeta, Types, Vote};
 use crate::disk::platform::{ChunkSink, Platform};
 use crate::member::Member;
-use crate::tables::subscription::Publisher;
 use crate::transport::{RaftRpc, TransportError};
 
 /// Minimum timeout for RPCs with entries, which wait for the target's disk and take longer than
@@ -38,7 +37,6 @@ pub(crate) struct PeerFactory {
     pub(crate) peers: Arc<Peers>,
     pub(crate) platform: Platform,
     pub(crate) timer: ElectionTimer,
-    pub(crate) publisher: Arc<Publisher>,
 }
 
 impl RaftNetworkFactory<Types> for PeerFactory {
@@ -48,7 +46,6 @@ impl RaftNetworkFactory<Types> for PeerFactory {
         Peer {
             peers: Arc::clone(&self.peers),
             platform: self.platform.clone(),
-            publisher: Arc::clone(&self.publisher),
             target: address.member(target),
             timer: None,
         }
@@ -64,7 +61,6 @@ impl RaftNetworkFactory<Types> for PeerFactory {
 pub(crate) struct Peer {
     peers: Arc<Peers>,
     platform: Platform,
-    publisher: Arc<Publisher>,
     target: Member,
     /// Only set for the heartbeat client, whose requests carry the election timeout.
     timer: Option<ElectionTimer>,
@@ -155,9 +151,8 @@ impl RaftNetworkV2<Types> for Peer {
             let timeout = timer.timeout_to_request().ok_or_else(paused_error)?;
             let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
             call.heartbeat = Some(Heartbeat { election_timeout_ms: timeout_ms });
-        } else if let Some(prev) = request.prev_log_id {
-            call.prev_checksum = self.peers.log.checksum(prev);
-            call.prev_position = self.publisher.view().position_of(prev.index);
+        } else {
+            call.prev_checksum = request.prev_log_id.and_then(|id| self.peers.log.checksum(id));
         }
 
         self.check_log_in_use()?;

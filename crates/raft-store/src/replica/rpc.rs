@@ -24,7 +24,6 @@ use crate::raft::wire::{
 };
 use crate::raft::{Snapshot, Types, Vote};
 use crate::tables::version::check_readable;
-use crate::tables::view::View;
 use crate::transport::{ChunkStream, RaftRpc};
 
 /// Lower bound in bytes for the estimated size of an incoming snapshot.
@@ -63,7 +62,9 @@ impl Replica {
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
         // Probes do not involve the core, so a stopped replica would still respond to them.
-        self.check_running()?;
+        if self.0.cancel.is_cancelled() || self.0.log.is_abandoned() {
+            return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned()));
+        }
 
         let Envelope { status } = wire::decode(body, "status")?;
         if let Some(status) = &status {
@@ -100,21 +101,19 @@ impl Replica {
 
         let heartbeat = call.heartbeat;
         let prev_checksum = call.prev_checksum;
-        let prev_position = call.prev_position;
         let request = call.into_request()?;
         if let Some(vote) = forgotten_vote(consensus, &request.vote).await {
             let response = AppendEntriesResponse::<Types>::HigherVote(vote);
             return Ok(WireAppendResponse::from(response).encode_to_vec());
         }
 
-        // Entries that are no longer in memory can be compared only through their terms.
-        let has_other_terms = self.is_current(&request.vote)
-            && prev_position.is_some_and(|position| self.store().view().contradicts(position));
         match self.0.log.find_divergence(&request, prev_checksum) {
-            Some(Divergence::Leader) => return Ok(WireAppendResponse::FORKED.encode_to_vec()),
-            _ if has_other_terms => return Err(self.abandon_log(Divergence::Follower)),
-            Some(divergence) => return Err(self.abandon_log(divergence)),
             None => {}
+            Some(Divergence::Leader) => return Ok(WireAppendResponse::FORKED.encode_to_vec()),
+            Some(divergence) => {
+                self.0.log.abandon(divergence);
+                return Err(StoreError::Fatal(divergence.reason().to_owned()));
+            }
         }
 
         let timeout = heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
@@ -207,8 +206,6 @@ impl Replica {
         from: Option<&Id<Node>>,
         mut chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
-        self.check_running()?;
-
         let first = next_frame(&mut chunks).await?;
         let begin = first.and_then(|frame| frame.begin).ok_or_else(truncated_error)?;
         let consensus = self.check_target(begin.target)?;
@@ -226,13 +223,13 @@ impl Replica {
             return Err(fatal_error(error));
         }
         let version = header.version;
-        let mut decoder = SnapshotDecoder::new(&header);
         let meta = header.into_meta()?;
 
         // Reject early, using the size of the previous snapshot as an estimate.
         let estimate = self.0.snapshot_file.size_bytes().max(MIN_SNAPSHOT_SIZE);
         consensus.admission.check_space_for_snapshot(estimate)?;
 
+        let mut decoder = SnapshotDecoder::default();
         let mut bytes = 0;
         let end = loop {
             let frame = next_frame(&mut chunks).await?.ok_or_else(truncated_error)?;
@@ -252,40 +249,10 @@ impl Replica {
         };
 
         consensus.admission.check_space_for_snapshot(bytes)?;
-        let received = View(decoder.finish(version, end)?.into());
-
-        // The snapshot would replace the only copy of the writes that the others have lost.
-        // Either side can have the longer history.
-        let own = self.store().view();
-        let has_diverged =
-            received.contradicts(own.position()) || own.contradicts(received.position());
-        if has_diverged && self.is_current(&vote) {
-            return Err(self.abandon_log(Divergence::Follower));
-        }
-
-        let snapshot = StateSnapshot(received.0);
+        let snapshot = StateSnapshot(decoder.finish(version, end)?.into());
         let installed = consensus.raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
         let vote = Some(VoteRecord::from(&installed.await.map_err(fatal_error)?.vote));
         Ok(WireSnapshotResponse { vote }.encode_to_vec())
-    }
-
-    fn check_running(&self) -> Result<(), StoreError> {
-        if self.0.cancel.is_cancelled() || self.0.log.is_abandoned() {
-            return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned()));
-        }
-        Ok(())
-    }
-
-    /// Returns whether this member knows of no later term than that of `leader`. The core rejects
-    /// other leaders, so their history is irrelevant.
-    fn is_current(&self, leader: &Vote) -> bool {
-        leader.leader_id.term >= self.0.log.progress().term
-    }
-
-    /// Stops the replica, and returns the error for the RPC that has revealed the divergence.
-    fn abandon_log(&self, divergence: Divergence) -> StoreError {
-        self.0.log.abandon(divergence);
-        StoreError::Fatal(divergence.reason().to_owned())
     }
 
     /// Verifies that the Raft ID in `vote` belongs to the authenticated node `from`, and rejects
