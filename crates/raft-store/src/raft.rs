@@ -17,6 +17,7 @@ pub(crate) mod consensus;
 pub(crate) mod election_timer;
 pub(crate) mod failover;
 pub(crate) mod follower;
+pub(crate) mod fork;
 pub(crate) mod health;
 pub(crate) mod log;
 pub(crate) mod membership;

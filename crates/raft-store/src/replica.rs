@@ -302,7 +302,9 @@ impl Replica {
             election_range: inner.config.election_range,
         };
         let timer = ElectionTimer::new(timeouts, platform.clone());
-        let peers = Arc::new(Peers::new(raft_id, transport, inner.log.clone(), timer.clone()));
+        let publisher = inner.store.publisher();
+        let peers =
+            Arc::new(Peers::new(raft_id, transport, inner.log.clone(), publisher, timer.clone()));
         let network = PeerFactory { peers: Arc::clone(&peers), platform, timer: timer.clone() };
 
         let config = Arc::new(inner.config.raft_config()?);

@@ -133,6 +133,8 @@ pub(crate) async fn run(consensus: ErasedArc<Consensus>) {
 async fn monitor(consensus: &Consensus) {
     let mut was_due = false;
     loop {
+        consensus.resolve_fork();
+
         if !consensus.leadership().is_leader {
             was_due = false;
             consensus.timer.sleep(consensus.timer.election_timeout()).await;

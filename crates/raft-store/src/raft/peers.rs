@@ -16,11 +16,13 @@ use tokio::time::Instant;
 
 use super::LogId;
 use super::election_timer::ElectionTimer;
+use super::fork::Forked;
 use super::log::Log;
 use super::reversion::{Progress, Promises};
 use super::wire;
 use super::wire::{Envelope, LeaderComplaint, PeerStatus, StampsVersion};
 use crate::member::Member;
+use crate::tables::subscription::Publisher;
 use crate::transport::{RaftRpc, Transport, TransportError};
 
 /// Duration of a log write from which the disk counts as stalled, in election timeouts.
@@ -35,6 +37,7 @@ pub(crate) struct Peers {
     pub(crate) instance: u64,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) log: Log,
+    pub(super) publisher: Arc<Publisher>,
     timer: ElectionTimer,
     pub(crate) startup: watch::Sender<Startup>,
     state: Mutex<State>,
@@ -56,6 +59,8 @@ pub(crate) struct State {
     pub(crate) records: BTreeMap<u64, PeerRecord>,
     pub(crate) promises: Promises,
     reverted_at: Option<Instant>,
+    /// Raft IDs of the members that have applied another history. See `fork`.
+    pub(super) forked: BTreeSet<u64>,
     /// Set while this member receives heartbeats from a leader that it cannot call.
     pub(crate) complaint: Option<LeaderComplaint>,
     /// Raft IDs of the members to which this one cannot open a new connection.
@@ -96,6 +101,7 @@ impl Peers {
         raft_id: u64,
         transport: Arc<dyn Transport>,
         log: Log,
+        publisher: Arc<Publisher>,
         timer: ElectionTimer,
     ) -> Self {
         // The entry for this member's own ID is the progress that it lost in an earlier revert.
@@ -105,6 +111,7 @@ impl Peers {
             instance: rand::rng().random(),
             transport,
             log,
+            publisher,
             timer,
             startup: watch::Sender::new(Startup::Probing),
             state: Mutex::new(State { promises, ..State::default() }),
@@ -133,6 +140,13 @@ impl Peers {
         let response = self.transport.call(target, rpc, body).await?;
 
         if let Ok(Envelope { status: Some(status) }) = wire::decode(&response, "status") {
+            self.check_history(&status).map_err(|error| TransportError::Failed {
+                addr: target.addr.clone(),
+                reason: error.to_string(),
+            })?;
+
+            // Unlike a request, a response shows that neither side has found a fork.
+            self.state().forked.remove(&status.raft_id);
             self.record_status(&status, |record| {
                 record.complaint.clone_from(&status.complaint);
                 record.rejected_by.clone_from(&status.rejected_by);
@@ -147,6 +161,12 @@ impl Peers {
         response.extend(Envelope { status: Some(self.status(target)) }.encode_to_vec());
     }
 
+    /// Returns the encoded response for the member `target`, which has another history.
+    pub(crate) fn reject_history(&self, target: u64) -> Vec<u8> {
+        let status = PeerStatus { has_rejected_history: true, ..self.status(target) };
+        Envelope { status: Some(status) }.encode_to_vec()
+    }
+
     /// Returns the status to send to the member `target`.
     fn status(&self, target: u64) -> PeerStatus {
         // Peers treat any regression as a revert, so report only progress that neither a crash nor
@@ -159,6 +179,7 @@ impl Peers {
         let known = self.state().records.get(&target).map(|record| record.stamps_version);
         let stamps = self.log.stamps_after(known.unwrap_or_default());
         let stamps_version = Some(self.log.stamps_version());
+        let terms = Some(self.publisher.view().recent_terms());
 
         let state = self.state();
         PeerStatus {
@@ -174,12 +195,16 @@ impl Peers {
             is_from_leader: false,
             stamps_version,
             stamps,
+            terms,
+            has_rejected_history: false,
         }
     }
 
-    /// Records the status in a request.
-    pub(crate) fn record_request(&self, status: &PeerStatus) {
+    /// Records the status in a request. After an error, the request must be ignored.
+    pub(crate) fn record_request(&self, status: &PeerStatus) -> Result<(), Forked> {
+        self.check_history(status)?;
         self.record_status(status, |record| record.called_at = Some(Instant::now()));
+        Ok(())
     }
 
     /// Records a peer's status, and checks whether it reveals a revert of this member's disk.

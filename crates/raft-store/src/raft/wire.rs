@@ -21,7 +21,7 @@ use super::{
     Command, Entry, LogId, Membership, NodeAddress, SnapshotMeta, StoredMembership, Types, Vote,
 };
 use crate::tables::state::State;
-use crate::tables::terms::{Position, Term};
+use crate::tables::terms::{RecentTerms, Term};
 
 /// Error for a message that is corrupted or was sent by an incompatible version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -108,9 +108,6 @@ pub(crate) struct WireAppendRequest {
     /// Checksum of the entry `prev_log_id`, if the leader has it in memory.
     #[prost(fixed32, optional, tag = "7")]
     pub(crate) prev_checksum: Option<u32>,
-    /// Position of the entry `prev_log_id`, if the leader has applied it.
-    #[prost(message, optional, tag = "8")]
-    pub(crate) prev_position: Option<Position>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -225,6 +222,12 @@ pub(crate) struct PeerStatus {
     /// Omitted if the recipient is known to have this version or a later one.
     #[prost(message, optional, tag = "11")]
     pub(crate) stamps: Option<Stamps>,
+    /// The history that the sender has applied. See `fork`.
+    #[prost(message, optional, tag = "13")]
+    pub(crate) terms: Option<RecentTerms>,
+    /// Set instead of a response if the `terms` of the request are from another history.
+    #[prost(bool, tag = "14")]
+    pub(crate) has_rejected_history: bool,
 }
 
 /// The disk stamps that a leader has noted. See `log/stamps`.
@@ -545,7 +548,6 @@ impl WireAppendRequest {
             leader_commit: request.leader_commit.as_ref().map(Into::into),
             heartbeat: None,
             prev_checksum: None,
-            prev_position: None,
         }
     }
 

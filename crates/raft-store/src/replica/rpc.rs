@@ -13,6 +13,7 @@ use tokio_stream::StreamExt;
 use super::{Replica, fatal_error};
 use crate::error::{StoreError, report_fatal};
 use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
+use crate::raft::fork::Forked;
 use crate::raft::log::divergence::Divergence;
 use crate::raft::snapshot::SnapshotDecoder;
 use crate::raft::state_machine::StateSnapshot;
@@ -24,6 +25,7 @@ use crate::raft::wire::{
 };
 use crate::raft::{Snapshot, Types, Vote};
 use crate::tables::version::check_readable;
+use crate::tables::view::View;
 use crate::transport::{ChunkStream, RaftRpc};
 
 /// Lower bound in bytes for the estimated size of an incoming snapshot.
@@ -70,7 +72,9 @@ impl Replica {
         if let Some(status) = &status {
             let consensus = self.check_target(status.target)?;
             self.check_member(from, status.raft_id)?;
-            consensus.peers.record_request(status);
+            if let Err(Forked) = consensus.peers.record_request(status) {
+                return Ok(consensus.peers.reject_history(status.raft_id));
+            }
         }
 
         let mut response = match rpc {
@@ -223,13 +227,13 @@ impl Replica {
             return Err(fatal_error(error));
         }
         let version = header.version;
+        let mut decoder = SnapshotDecoder::new(&header);
         let meta = header.into_meta()?;
 
         // Reject early, using the size of the previous snapshot as an estimate.
         let estimate = self.0.snapshot_file.size_bytes().max(MIN_SNAPSHOT_SIZE);
         consensus.admission.check_space_for_snapshot(estimate)?;
 
-        let mut decoder = SnapshotDecoder::default();
         let mut bytes = 0;
         let end = loop {
             let frame = next_frame(&mut chunks).await?.ok_or_else(truncated_error)?;
@@ -249,7 +253,17 @@ impl Replica {
         };
 
         consensus.admission.check_space_for_snapshot(bytes)?;
-        let snapshot = StateSnapshot(decoder.finish(version, end)?.into());
+        let received = View(decoder.finish(version, end)?.into());
+
+        // The snapshot would replace the only copy of the writes that the others have lost.
+        let own = self.store().view();
+        let is_forked =
+            received.contradicts(own.position()) || own.contradicts(received.position());
+        if is_forked || self.0.log.is_abandoned() {
+            return Err(StoreError::Rejected(Forked.to_string()));
+        }
+
+        let snapshot = StateSnapshot(received.0);
         let installed = consensus.raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
         let vote = Some(VoteRecord::from(&installed.await.map_err(fatal_error)?.vote));
         Ok(WireSnapshotResponse { vote }.encode_to_vec())

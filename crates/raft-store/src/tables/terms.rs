@@ -11,6 +11,8 @@ use prost::Message;
 
 /// Maximum number of retained terms. Each election adds one.
 const MAX_TERMS: usize = 4096;
+/// Maximum number of terms in [`RecentTerms`], which every Raft message carries.
+const MAX_RECENT_TERMS: usize = 16;
 
 /// An applied log entry, and the term to which it belongs.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -35,7 +37,17 @@ pub(crate) struct Term {
     checksum: Option<u32>,
 }
 
-/// The most recent terms, oldest first and without gaps. Cloning is cheap.
+/// The end of a history.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct RecentTerms {
+    /// Log index of the last applied entry.
+    #[prost(uint64, tag = "1")]
+    version: u64,
+    #[prost(message, repeated, tag = "2")]
+    terms: Vec<Term>,
+}
+
+/// The retained terms, oldest first and without gaps. Cloning is cheap.
 #[derive(Clone, Default)]
 pub(crate) struct Terms(Arc<Vec<Term>>);
 
@@ -72,8 +84,19 @@ impl Terms {
 
     /// Returns the position of `index`, which must have been applied.
     pub(crate) fn position(&self, index: u64) -> Position {
-        let term = self.0.iter().rfind(|term| term.start <= index).copied().unwrap_or_default();
-        Position { index, term_start: term.start, term_checksum: term.checksum }
+        position_in(&self.0, index)
+    }
+
+    /// Returns the last terms. `version` is the index of the last applied entry.
+    pub(crate) fn recent(&self, version: u64) -> RecentTerms {
+        let first = self.0.len().saturating_sub(MAX_RECENT_TERMS);
+        RecentTerms { version, terms: self.0[first..].to_vec() }
+    }
+
+    /// Like [`Self::contradict`], but also detects a history that is longer by some terms.
+    pub(crate) fn have_forked_from(&self, version: u64, other: &RecentTerms) -> bool {
+        let last_shared = version.min(other.version);
+        self.contradict(version, position_in(&other.terms, last_shared))
     }
 
     /// Returns whether `other` is from another history than these terms, which end at `version`.
@@ -88,6 +111,11 @@ impl Terms {
         let checksums = own.term_checksum.zip(other.term_checksum);
         own.term_start != other.term_start || checksums.is_some_and(|(own, other)| own != other)
     }
+}
+
+fn position_in(terms: &[Term], index: u64) -> Position {
+    let term = terms.iter().rfind(|term| term.start <= index).copied().unwrap_or_default();
+    Position { index, term_start: term.start, term_checksum: term.checksum }
 }
 
 #[cfg(test)]
@@ -120,6 +148,7 @@ mod tests {
         for (version, own) in &versions {
             for (index, other) in &versions {
                 assert!(!own.contradict(*version, other.position(*index)), "{version}, {index}");
+                assert!(!own.have_forked_from(*version, &other.recent(*index)));
             }
         }
     }
@@ -137,6 +166,15 @@ mod tests {
 
         let repeated_term = history(&[(1, "a"), (10, "x")]);
         assert!(own.contradict(99, repeated_term.position(11)));
+    }
+
+    #[test]
+    fn both_sides_detect_a_fork() {
+        let short = history(&[(1, "a"), (10, "b")]);
+        let long = history(&[(1, "a"), (10, "x"), (50, "y")]);
+
+        assert!(short.have_forked_from(15, &long.recent(60)));
+        assert!(long.have_forked_from(60, &short.recent(15)));
     }
 
     #[test]

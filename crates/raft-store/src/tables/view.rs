@@ -15,7 +15,7 @@ use swarm_api::{
 use super::key::Key;
 use super::state::{State, UNASSIGNED};
 use super::summary::TaskSummary;
-use super::terms::Position;
+use super::terms::{Position, RecentTerms};
 use crate::error::ResolveError;
 
 /// Name of the singleton cluster object.
@@ -83,9 +83,13 @@ impl View {
         self.0.terms.position(self.0.version)
     }
 
-    /// Returns the position of the entry `index`, or `None` if it has not been applied.
-    pub(crate) fn position_of(&self, index: u64) -> Option<Position> {
-        (index <= self.0.version).then(|| self.0.terms.position(index))
+    pub(crate) fn recent_terms(&self) -> RecentTerms {
+        self.0.terms.recent(self.0.version)
+    }
+
+    /// Like [`Self::contradicts`], for a view that may be some terms ahead.
+    pub(crate) fn has_forked_from(&self, other: &RecentTerms) -> bool {
+        self.0.terms.have_forked_from(self.0.version, other)
     }
 
     /// Returns whether this view and one at `position` cannot be versions of the same history,

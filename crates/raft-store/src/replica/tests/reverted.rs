@@ -88,13 +88,22 @@ async fn restarted_follower_reveals_a_revert_while_the_leader_is_down() {
 }
 
 /// Commits a write on members 1 and 3, and reverts member 3 while member 1 is down. Returns the
-/// members 2 and 3. Member 1 loses power, so it stores nothing during its shutdown.
-async fn lose_write(cluster: &TestCluster) -> [Replica; 2] {
+/// members 2 and 3. Member 1 loses power, so it stores nothing during its shutdown. The
+/// `elections` before the write are lost too.
+async fn lose_write(cluster: &TestCluster, elections: usize) -> [Replica; 2] {
     let mut group = cluster.start_group(3).await;
     let dir = cluster.dir.path();
     save_image(cluster, &mut group, &dir.join("image")).await;
 
     cluster.stop(&group.remove(1)).await;
+    for _ in 0..elections {
+        for replica in &group {
+            cluster.stop(replica).await;
+        }
+        group = vec![cluster.open(1).await, cluster.open(3).await];
+        wait_for_leader(&group).await;
+    }
+
     write_secret(&wait_for_leader(&group).await, "lost").await.unwrap();
     wait_until("the write is applied", async || has_secret(&group[0], "lost")).await;
 
@@ -121,6 +130,8 @@ async fn assert_diverges(cluster: &TestCluster, others: &[Replica]) {
 
     let kept = OfflineReplica::read(&cluster.dir.path().join("m1"), &KEY.into()).unwrap();
     assert!(kept.view.by_name::<Secret>("lost").is_some());
+
+    write_secret(&wait_for_leader(others).await, "needs both").await.unwrap();
     for replica in others {
         cluster.stop(replica).await;
     }
@@ -129,17 +140,30 @@ async fn assert_diverges(cluster: &TestCluster, others: &[Replica]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_a_write_that_the_others_have_lost_stops() {
     let cluster = TestCluster::with_default_timeouts();
-    let others = lose_write(&cluster).await;
-    wait_for_leader(&others).await;
+    let others = lose_write(&cluster, 0).await;
+    wait_for_leader(&others).await.read_barrier().await.unwrap();
 
     assert_diverges(&cluster, &others).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_history_with_an_equal_or_higher_term_does_not_stop_the_majority() {
+    for elections in [1, 3] {
+        let cluster = TestCluster::with_default_timeouts();
+        let others = lose_write(&cluster, elections).await;
+        write_secret(&wait_for_leader(&others).await, "kept").await.unwrap();
+        wait_until("both have the write", async || others.iter().all(|r| has_secret(r, "kept")))
+            .await;
+
+        assert_diverges(&cluster, &others).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_does_not_replace_a_write_that_the_others_have_lost() {
     let mut cluster = TestCluster::with_default_timeouts();
     cluster.snapshot_interval = 20;
-    let others = lose_write(&cluster).await;
+    let others = lose_write(&cluster, 0).await;
 
     let leader = wait_for_leader(&others).await;
     for number in 0..60 {
