@@ -212,7 +212,7 @@ fn returning_manager_reports_writes_that_a_revert_has_lost() {
 
     cluster.lab_command("fault", &["partition", outdated]).ok();
     cluster.lab_command("snapshot", &[reverted]).ok();
-    // A log stores that an entry is committed only together with a later one.
+    // A log stores that an entry is committed after a delay, or together with a later one.
     create_config(&cluster, &witness, "lost");
     create_config(&cluster, &witness, "later");
 

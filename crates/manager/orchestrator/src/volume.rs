@@ -86,13 +86,15 @@ pub(crate) fn reconcile_volumes(
 /// volume is available.
 pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let name = volume.name();
-    let failover = if failover::is_advisable(view, volume) {
+    let alternative = if failover::is_advisable(view, volume) {
         format!("'swarmctl volume failover {name}', ")
+    } else if volume.retained.iter().any(|copy| copy.is_kept && !copy.expired) {
+        format!("'swarmctl volume copies {name}' to choose a kept copy, ")
     } else {
         String::new()
     };
     let options = format!(
-        "run {failover}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
+        "run {alternative}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
     );
 
     if volume.node_id().is_none() {
