@@ -16,6 +16,12 @@ use crate::quorum::quorum;
 #[error("the managers have different histories, as after a revert to a snapshot")]
 pub(crate) struct Forked;
 
+/// The last status of a member with another history.
+#[derive(Clone, Copy)]
+pub(super) struct ForkedPeer {
+    has_leader: bool,
+}
+
 impl Peers {
     /// Fails if the sender of `status` has another history, and records that.
     pub(super) fn check_history(&self, status: &PeerStatus) -> Result<(), Forked> {
@@ -27,7 +33,8 @@ impl Peers {
             return Ok(());
         }
 
-        if self.state().forked.insert(status.raft_id) {
+        let peer = ForkedPeer { has_leader: status.has_leader };
+        if self.state().forked.insert(status.raft_id, peer).is_none() {
             tracing::warn!(peer = status.raft_id, "ignoring a manager that has another history");
         }
         Err(Forked)
@@ -35,16 +42,19 @@ impl Peers {
 }
 
 impl Consensus {
-    /// Abandons the log if a majority of the voters has another history.
+    /// Abandons the log if its history can never have a quorum again, and another one has a leader.
     pub(super) fn resolve_fork(&self) {
-        let mut forked = self.peers.state().forked.clone();
-        if forked.is_empty() {
+        // Without this condition, both halves of an even split would give up.
+        let forked = self.peers.state().forked.clone();
+        if !forked.values().any(|peer| peer.has_leader) {
             return;
         }
 
+        // The lost writes can include a promotion or demotion, so the other side need not be a
+        // majority of these voters.
         let voters: Vec<u64> = self.metrics().membership_config.voter_ids().collect();
-        forked.retain(|raft_id| voters.contains(raft_id));
-        if forked.len() >= quorum(voters.len()) {
+        let remaining = voters.iter().filter(|raft_id| !forked.contains_key(raft_id)).count();
+        if remaining < quorum(voters.len()) {
             self.peers.log.abandon(Divergence::Follower);
         }
     }

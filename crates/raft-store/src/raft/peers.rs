@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::LogId;
 use super::election_timer::ElectionTimer;
-use super::fork::Forked;
+use super::fork::{Forked, ForkedPeer};
 use super::log::Log;
 use super::reversion::{Progress, Promises};
 use super::wire;
@@ -59,8 +59,8 @@ pub(crate) struct State {
     pub(crate) records: BTreeMap<u64, PeerRecord>,
     pub(crate) promises: Promises,
     reverted_at: Option<Instant>,
-    /// Raft IDs of the members that have applied another history. See `fork`.
-    pub(super) forked: BTreeSet<u64>,
+    /// The members that have applied another history, by Raft ID.
+    pub(super) forked: BTreeMap<u64, ForkedPeer>,
     /// Set while this member receives heartbeats from a leader that it cannot call.
     pub(crate) complaint: Option<LeaderComplaint>,
     /// Raft IDs of the members to which this one cannot open a new connection.
@@ -180,6 +180,7 @@ impl Peers {
         let stamps = self.log.stamps_after(known.unwrap_or_default());
         let stamps_version = Some(self.log.stamps_version());
         let terms = Some(self.publisher.view().recent_terms());
+        let has_leader = self.timer.has_live_leader();
 
         let state = self.state();
         PeerStatus {
@@ -197,6 +198,7 @@ impl Peers {
             stamps,
             terms,
             has_rejected_history: false,
+            has_leader,
         }
     }
 

@@ -228,6 +228,9 @@ pub(crate) struct PeerStatus {
     /// Set instead of a response if the `terms` of the request are from another history.
     #[prost(bool, tag = "14")]
     pub(crate) has_rejected_history: bool,
+    /// Whether the sender receives heartbeats, or leads with a quorum.
+    #[prost(bool, tag = "15")]
+    pub(crate) has_leader: bool,
 }
 
 /// The disk stamps that a leader has noted. See `log/stamps`.

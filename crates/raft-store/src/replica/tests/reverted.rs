@@ -87,21 +87,32 @@ async fn restarted_follower_reveals_a_revert_while_the_leader_is_down() {
     }
 }
 
+/// An event that precedes the write, and is lost with it.
+#[derive(Clone, Copy)]
+enum LostEvent {
+    Election,
+    RemovalOfMember2,
+}
+
 /// Commits a write on members 1 and 3, and reverts member 3 while member 1 is down. Returns the
-/// members 2 and 3. Member 1 loses power, so it stores nothing during its shutdown. The
-/// `elections` before the write are lost too.
-async fn lose_write(cluster: &TestCluster, elections: usize) -> [Replica; 2] {
+/// members 2 and 3. Member 1 loses power, so it stores nothing during its shutdown.
+async fn lose_write(cluster: &TestCluster, events: &[LostEvent]) -> [Replica; 2] {
     let mut group = cluster.start_group(3).await;
     let dir = cluster.dir.path();
     save_image(cluster, &mut group, &dir.join("image")).await;
 
     cluster.stop(&group.remove(1)).await;
-    for _ in 0..elections {
-        for replica in &group {
-            cluster.stop(replica).await;
+    for event in events {
+        let leader = wait_for_leader(&group).await;
+        match event {
+            LostEvent::RemovalOfMember2 => leader.remove_member(Id::new("m2")).await.unwrap(),
+            LostEvent::Election => {
+                for replica in &group {
+                    cluster.stop(replica).await;
+                }
+                group = vec![cluster.open(1).await, cluster.open(3).await];
+            }
         }
-        group = vec![cluster.open(1).await, cluster.open(3).await];
-        wait_for_leader(&group).await;
     }
 
     write_secret(&wait_for_leader(&group).await, "lost").await.unwrap();
@@ -140,17 +151,19 @@ async fn assert_diverges(cluster: &TestCluster, others: &[Replica]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_a_write_that_the_others_have_lost_stops() {
     let cluster = TestCluster::with_default_timeouts();
-    let others = lose_write(&cluster, 0).await;
+    let others = lose_write(&cluster, &[]).await;
     wait_for_leader(&others).await.read_barrier().await.unwrap();
 
     assert_diverges(&cluster, &others).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_history_with_an_equal_or_higher_term_does_not_stop_the_majority() {
-    for elections in [1, 3] {
+async fn majority_continues_if_elections_or_a_removal_were_lost() {
+    use LostEvent::{Election, RemovalOfMember2};
+
+    for events in [&[Election][..], &[Election; 3], &[RemovalOfMember2]] {
         let cluster = TestCluster::with_default_timeouts();
-        let others = lose_write(&cluster, elections).await;
+        let others = lose_write(&cluster, events).await;
         write_secret(&wait_for_leader(&others).await, "kept").await.unwrap();
         wait_until("both have the write", async || others.iter().all(|r| has_secret(r, "kept")))
             .await;
@@ -163,7 +176,7 @@ async fn lost_history_with_an_equal_or_higher_term_does_not_stop_the_majority() 
 async fn snapshot_does_not_replace_a_write_that_the_others_have_lost() {
     let mut cluster = TestCluster::with_default_timeouts();
     cluster.snapshot_interval = 20;
-    let others = lose_write(&cluster, 0).await;
+    let others = lose_write(&cluster, &[]).await;
 
     let leader = wait_for_leader(&others).await;
     for number in 0..60 {
