@@ -96,7 +96,7 @@ impl Installation {
         fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
     }
 
-    /// Returns whether apt has been told not to upgrade the package. [`Self::install`] ends that.
+    /// Returns whether the package is excluded from `apt upgrade`. [`Self::install`] ends that.
     pub fn is_held(&self) -> Result<bool, NodeError> {
         if self.method != Method::Deb {
             return Ok(false);
@@ -107,7 +107,7 @@ impl Installation {
         Ok(command::run(&mut query)?.lines().any(|line| line == "hold"))
     }
 
-    /// Tells apt not to upgrade the package.
+    /// Excludes the package from `apt upgrade`.
     pub fn hold(&self) -> Result<(), NodeError> {
         // Unlike apt-mark, this does not load the package lists.
         let script = format!("echo {DEB_PACKAGE} hold | dpkg --set-selections");
