@@ -150,6 +150,39 @@ fn force_new_cluster_keeps_state_and_containers() {
 
 #[test]
 #[ignore = "needs root"]
+fn recovery_on_an_outdated_manager_does_not_destroy_newer_writes() {
+    let cluster = Cluster::new(3, 0);
+    let (_, key) = save_snapshot(&cluster, "m1");
+    cluster.lab_command("kill", &["m3"]).ok();
+    cluster.shell("m1", "echo data | swarmctl config create newer -").ok();
+    cluster.lab_command("stop", &["m1", "m2"]).ok();
+
+    cluster.lab_command("start", &["m3"]).ok();
+    cluster.ctl("m3", &["init", "--force-new-cluster"]).ok();
+    cluster.ctl("m3", &["config", "inspect", "newer"]).failure();
+
+    cluster.lab_command("start", &["m1"]).ok();
+    eventually("m1 has become a worker", || {
+        let error = cluster.ctl("m1", &["node", "ls"]).stderr;
+        if error.contains("this node is a worker") { Ok(()) } else { Err(error) }
+    });
+
+    cluster.lab_command("stop", &["m1", "m3"]).ok();
+    let address = cluster.address("m3");
+    let recover = format!(
+        "swarmctl cluster recover --yes --from {}/cluster/last-state/* --key-file {} \
+         --advertise-addr {address} --listen-addr {address}:2377 --state-dir {} --hostname m3",
+        cluster.state_dir("m1").display(),
+        key.display(),
+        cluster.state_dir("m3").display()
+    );
+    cluster.shell("m3", &recover).ok();
+    cluster.lab_command("start", &["m3"]).ok();
+    cluster.ctl("m3", &["config", "inspect", "newer"]).ok();
+}
+
+#[test]
+#[ignore = "needs root"]
 fn daemon_force_new_cluster_flag_applies_once() {
     let cluster = Cluster::with_busybox(3, 1);
     populate(&cluster, 4);

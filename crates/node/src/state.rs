@@ -84,6 +84,12 @@ impl StateDir {
         self.root.join("raft")
     }
 
+    /// Returns the directory of the snapshots from before an unexpected demotion. A worker has no
+    /// key for them.
+    pub fn last_state_dir(&self) -> PathBuf {
+        self.root.join("last-state")
+    }
+
     /// Returns the path of the file that records changed manager addresses.
     pub fn address_book_path(&self) -> PathBuf {
         self.root.join("addresses")

@@ -1,14 +1,17 @@
-//! Opens the store.
+//! Opens the store, and preserves states that the other managers may lack.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use swarm_raft_store::{Replica, ReplicaConfig, StoreError};
+use swarm_api::id::Id;
+use swarm_api::{Node, NodeRole};
+use swarm_raft_store::{ArchiveError, Replica, ReplicaConfig, StoreError};
 
-use super::Mode;
+use super::{Manager, Mode};
 use crate::raft::join::new_raft_id;
 use crate::raft::service::PeerTransport;
+use crate::snapshot::schedule::save_to;
 
 /// Start of the extension of a store that was moved aside with writes that the cluster has lost.
 const DIVERGED: &str = "diverged";
@@ -64,4 +67,23 @@ pub(super) async fn open_store(
     tracing::warn!(reason, %backup_dir,
         "moved unusable store aside; restoring from other managers");
     Replica::open(config, transport).await
+}
+
+impl Manager {
+    /// Saves a snapshot in `dir` and returns its path, unless this store has the demotion of this
+    /// node. Otherwise that can come from another history, such as a recovery on an outdated
+    /// manager, and this store may be the only one with some acknowledged writes.
+    pub async fn save_before_demotion(
+        &self,
+        dir: PathBuf,
+    ) -> Result<Option<PathBuf>, ArchiveError> {
+        let view = self.store().view();
+        let node_id = self.0.credentials.identity().node_id.clone();
+        let desired_role = view.get::<Node>(Id::new(&node_id)).map(Node::desired_role);
+        if desired_role != Some(NodeRole::Manager) {
+            return Ok(None);
+        }
+
+        save_to(&self.0.replica, &self.0.clock, view, dir).await.map(Some)
+    }
 }

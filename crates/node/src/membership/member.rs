@@ -523,6 +523,15 @@ impl MemberInner {
             self.host.manager_routes.set_unavailable(MANAGER_STOPPING);
             self.managers.publish_addresses().await;
             manager.shutdown().await;
+
+            // A failure must not leave a former manager in possession of the keys.
+            match manager.save_before_demotion(self.host.state_dir.last_state_dir()).await {
+                Ok(None) => {}
+                Ok(Some(path)) => {
+                    tracing::warn!(?path, "this manager has missed its demotion; saved its state");
+                }
+                Err(error) => tracing::error!(%error, "failed to save the state before a demotion"),
+            }
         }
 
         // This must succeed before the renewal, which completes the demotion. A retry finds no
