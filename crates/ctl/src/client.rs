@@ -104,6 +104,11 @@ impl Client {
     /// reason for waiting.
     pub fn with_leader_wait(&self, command_timeout: Option<Duration>) -> Self {
         let timeout = command_timeout.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
+        self.with_outage_timeout(timeout)
+    }
+
+    /// Like [`Self::with_leader_wait`], for an operation that can stop the managers for `timeout`.
+    pub fn with_outage_timeout(&self, timeout: Duration) -> Self {
         let daemon =
             self.daemon.clone().with_retry_timeout(timeout).with_retry_callback(report_retry);
         Client { daemon, ..self.clone() }

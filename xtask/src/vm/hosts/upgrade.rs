@@ -111,7 +111,7 @@ impl Suite<'_> {
 
     fn attempt_crashing_release(&self) -> Result<()> {
         let mut upgrade = self.upgrade_to(&self.site.crashing_version);
-        expect_failure(&mut upgrade, &format!("stopped: {}", self.cluster.manager().name))
+        expect_failure(&mut upgrade, "vm1: the daemon failed to start")
     }
 
     /// Cuts the power of the database's node while its package is half installed.

@@ -36,6 +36,10 @@ fn systemctl(args: &[&str]) -> Result<String, NodeError> {
     command::run(Command::new("systemctl").args(args))
 }
 
+fn is_active() -> bool {
+    systemctl(&["is-active", "--quiet", DAEMON_UNIT]).is_ok()
+}
+
 /// Returns the PID of the daemon's unit, or `None` if it has no process.
 fn main_pid() -> Result<Option<u32>, NodeError> {
     let output = systemctl(&["show", "--property=MainPID", "--value", DAEMON_UNIT])?;
@@ -125,7 +129,7 @@ impl Daemon {
         let Self::Unit { pid } = self else { return Ok(()) };
 
         // A crash loop would exhaust the unit's start limit, and a hung start blocks other jobs.
-        if systemctl(&["is-active", "--quiet", DAEMON_UNIT]).is_err() {
+        if !is_active() {
             systemctl(&["stop", DAEMON_UNIT])?;
             let _ = systemctl(&["reset-failed", DAEMON_UNIT]);
         }
@@ -139,14 +143,18 @@ impl Daemon {
             Self::Process(process) => process.restart(program),
             Self::Unit { pid } => {
                 // A second restart would shorten what remains of the singleton leases.
-                let is_active = systemctl(&["is-active", "--quiet", DAEMON_UNIT]).is_ok();
-                if !is_active || main_pid()? == *pid {
+                if !is_active() || main_pid()? == *pid {
                     systemctl(&["restart", DAEMON_UNIT])?;
                 }
                 *pid = main_pid()?;
                 Ok(())
             }
         }
+    }
+
+    /// Returns whether the unit was running at [`Self::prepare`], but is not now.
+    pub fn has_failed_to_restart(&self) -> bool {
+        matches!(self, Self::Unit { pid: Some(_) }) && !is_active()
     }
 
     /// Returns whether the process of the last restart has exited.

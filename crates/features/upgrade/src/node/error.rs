@@ -50,6 +50,9 @@ pub enum NodeError {
     /// A program failed, for the given reason.
     #[error("{program} failed: {reason}")]
     Command { program: String, reason: String },
+    /// The package manager failed, and has left the daemon stopped. Its last lines rarely say so.
+    #[error("the daemon failed to start: see 'journalctl -u swarmd' ({0})")]
+    NotStarted(Box<NodeError>),
     /// The daemon exited after an installation.
     #[error("the daemon exited after its start: see its log")]
     Exited,

@@ -210,7 +210,13 @@ impl Host for ThisHost {
     fn install(&mut self, package: &str) -> Result<(), NodeError> {
         self.unpack(package)?;
         self.daemon.prepare()?;
-        self.installation.install(&self.unpacked[package])?;
+
+        match self.installation.install(&self.unpacked[package]) {
+            Err(error) if self.daemon.has_failed_to_restart() => {
+                return Err(NodeError::NotStarted(Box::new(error)));
+            }
+            result => result?,
+        }
         self.daemon.restart(&self.installation.program)?;
 
         // Otherwise the next `apt upgrade` would undo a rollback, or skip a version.

@@ -11,6 +11,8 @@ use crate::client::{Client, call};
 use crate::output::{self, table};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A node waits up to five minutes for a new daemon to start, and then reinstalls the old one.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
 const WAITING: &str = "waiting";
 
 /// Returns a text such as `Upgrade from 0.1.0 to 0.2.0`.
@@ -22,7 +24,7 @@ pub fn title(upgrade: &ClusterUpgrade) -> String {
 /// Prints each change of a node until the upgrade `id` has ended. Fails unless it has completed.
 pub async fn follow(client: &Client, id: &str) -> Result<()> {
     // The daemon to which this client is connected restarts too.
-    let client = &client.with_leader_wait(None);
+    let client = &client.with_outage_timeout(OUTAGE_TIMEOUT);
     let mut printed = BTreeMap::new();
 
     loop {
