@@ -69,7 +69,8 @@ async fn exceeding_memory_limit_triggers_oom_kill() {
     let node = node().await;
     let resources =
         Resources { memory: Some(16 << 20), memory_swap: Some(16 << 20), ..Resources::default() };
-    let spec = ContainerSpec { resources, ..sh("x=$(yes | head -c 64000000); echo survived") };
+    let script = "dd if=/dev/zero of=/dev/null bs=64M count=1 && echo survived";
+    let spec = ContainerSpec { resources, ..sh(script) };
     let (status, output) = node.run_to_exit(spec).await;
     assert!(status.oom_killed, "{status:?} {output}");
     assert!(!output.contains("survived"));

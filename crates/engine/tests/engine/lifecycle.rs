@@ -274,7 +274,12 @@ async fn exec_in_frozen_container_does_not_block_shim() {
     let result = tokio::time::timeout(STEP_TIMEOUT, node.engine.exec(&container.id, exec)).await;
     let signal = tokio::time::timeout(STEP_TIMEOUT, node.engine.kill(&container.id, libc::SIGKILL));
     let kill_result = signal.await;
-    std::fs::write(&state, thawed).unwrap();
+
+    // On cgroup v2, SIGKILL also ends a frozen process, so its cgroup may be gone already.
+    if let Err(error) = std::fs::write(&state, thawed) {
+        assert!(matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)), "{error}");
+    }
+
     let error = result.expect("exec timed out").unwrap_err().to_string();
     assert!(error.ends_with("command did not start within 10 seconds"), "{error}");
     kill_result.expect("kill timed out").unwrap();
