@@ -126,7 +126,13 @@ fn read_container(
     let pid = std::fs::read_to_string(run_dir.join(id.get(..16)?).join("pid")).ok()?;
     let pid = pid.trim().parse().ok()?;
     let task = record.get("name")?.as_str()?.to_owned();
-    is_alive(pid).then(|| Container { node: node.to_owned(), task, pid })
+    let is_running = is_alive(pid) && is_in_container(pid, id);
+    is_running.then(|| Container { node: node.to_owned(), task, pid })
+}
+
+/// The PID file remains after a container has exited, and a busy machine reuses PIDs within seconds.
+fn is_in_container(pid: u32, id: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|cgroups| cgroups.contains(id))
 }
 
 /// Returns whether the process exists and is not a zombie.
