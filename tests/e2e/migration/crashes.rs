@@ -60,6 +60,8 @@ fn move_and_return(crash: fn(&Hosts)) {
 
 /// Calls `crash` once in each step that `migrate status` shows.
 fn move_with_crashes(hosts: &Hosts, destination: Side, crash: fn(&Hosts)) {
+    // Docker's workers reconnect some time after the last crash, and a move to them is rejected until then.
+    hosts.wait_on("m1", r#"test "$(docker node ls --format '{{.Status}}' | sort -u)" = Ready"#);
     hosts.migrate(&format!("{} --detach db", destination.subcommand())).ok();
 
     let mut interrupted = BTreeSet::new();
