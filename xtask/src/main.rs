@@ -96,9 +96,9 @@ usage: cargo xtask COMMAND
   vm e2e [--bin-dir DIR] [--pause] [PREFIX…]
                      Run the core end-to-end tests, or those whose names have a prefix, in a
                      VM with systemd (slow; requires root)
-  vm upgrade [--bin-dir DIR] [--pause]
+  vm upgrade [--bin-dir DIR] [--new-bin-dir DIR] [--pause]
                      Install two VMs with systemd from the apt repository, and upgrade them
-                     under traffic (slow; requires root)
+                     under traffic, optionally to another build (slow; requires root)
   vm hosts [--bin-dir DIR] [--pause]
                      Test installation, ufw, reboots and power failures on two VMs with
                      systemd (slow; requires root); --pause waits after a failed check";

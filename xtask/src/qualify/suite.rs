@@ -209,7 +209,8 @@ fn run_hosts(release: &Release, _: u64) -> Result<()> {
 }
 
 fn run_hosts_upgrade(release: &Release, _: u64) -> Result<()> {
-    vm::hosts::upgrade::run_on(&release.package()?.bin_dir, false)
+    let bin_dir = &release.package()?.bin_dir;
+    vm::hosts::upgrade::run_on(bin_dir, bin_dir, false)
 }
 
 fn run_e2e(release: &Release, _: u64) -> Result<()> {

@@ -8,10 +8,10 @@
 mod notes;
 mod site;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use self::notes::Notes;
 use self::site::Site;
@@ -35,18 +35,35 @@ const PROXY_IS_CURRENT: &str =
 
 /// Runs the suite on the binaries that `args` select.
 pub fn run(args: &[String]) -> Result<()> {
-    let options = super::parse_flags(args)?;
-    run_on(&super::build_binaries(&options)?, options.pause)
+    let mut args = args.to_vec();
+    let new_bin_dir = take_new_bin_dir(&mut args)?;
+    let options = super::parse_flags(&args)?;
+
+    let bin_dir = super::build_binaries(&options)?;
+    run_on(&bin_dir, new_bin_dir.as_ref().unwrap_or(&bin_dir), options.pause)
 }
 
-/// Runs the suite on releases of the binaries in `bin_dir`. The logs of the machines remain in
-/// `target/vm/upgrade` until the next run.
-pub fn run_on(bin_dir: &Path, pause: bool) -> Result<()> {
-    super::with_cluster(SUITE, bin_dir, pause, run_checks)
+/// Removes `--new-bin-dir DIR`, which the other suites do not accept, and returns its value.
+fn take_new_bin_dir(args: &mut Vec<String>) -> Result<Option<PathBuf>> {
+    let Some(index) = args.iter().position(|arg| arg == "--new-bin-dir") else { return Ok(None) };
+    let dir = args.get(index + 1).context("--new-bin-dir requires a value")?;
+    let dir = Path::new(dir).canonicalize().with_context(|| format!("{dir} not found"))?;
+
+    args.drain(index..=index + 1);
+    Ok(Some(dir))
 }
 
-fn run_checks(cluster: &Cluster, report: &Report) -> Result<()> {
-    let site = report.require("the releases are published", || Site::publish(cluster))?;
+/// Upgrades from the binaries in `bin_dir` to those in `new_bin_dir`. Both must be built with the
+/// version of this checkout. The logs of the machines remain in `target/vm/upgrade` until the next run.
+pub fn run_on(bin_dir: &Path, new_bin_dir: &Path, pause: bool) -> Result<()> {
+    super::with_cluster(SUITE, bin_dir, pause, |cluster, report| {
+        run_checks(cluster, new_bin_dir, report)
+    })
+}
+
+fn run_checks(cluster: &Cluster, new_bin_dir: &Path, report: &Report) -> Result<()> {
+    let site =
+        report.require("the releases are published", || Site::publish(cluster, new_bin_dir))?;
     report.require("the machines boot", || cluster.boot())?;
     report.require("apt installs the old release", || cluster.on_both(|s| site.install_old(s)))?;
     report.require("the machines form a cluster", || {

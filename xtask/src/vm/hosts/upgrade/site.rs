@@ -26,7 +26,7 @@ pub struct Site {
 
 impl Site {
     /// Builds the releases with temporary keys, as `cargo xtask release` does.
-    pub fn publish(cluster: &Cluster) -> Result<Self> {
+    pub fn publish(cluster: &Cluster, new_bin_dir: &Path) -> Result<Self> {
         let major = env!("CARGO_PKG_VERSION_MAJOR");
         let next_minor = env!("CARGO_PKG_VERSION_MINOR").parse::<u32>()? + 1;
         let site = Self {
@@ -44,6 +44,7 @@ impl Site {
             release::collect(Architecture::host()?, &cluster.bin_dir, &swarmctl, &scratch)?;
         site.add_release(&site.old_version, &bin_dir, &keys)?;
 
+        let bin_dir = release::collect(Architecture::host()?, new_bin_dir, &swarmctl, &scratch)?;
         site.stamp_new_version(&bin_dir)?;
         site.add_release(&site.new_version, &bin_dir, &keys)?;
 
