@@ -10,8 +10,11 @@ require "the service runs" within 90 is_running web
 find_container $CGROUPS/swarmd/docker
 check "memory.max" file_equals 67108864 "$container/memory.max"
 check "host devices are denied" within 30 has_logged web "device denied"
-check "the task has the default AppArmor profile" \
-    file_equals "swarmd-default (enforce)" "/proc/$pid/attr/current"
+# The arm64 machine has no AppArmor parser.
+if [ "$(uname -m)" != aarch64 ]; then
+    check "the task has the default AppArmor profile" \
+        file_equals "swarmd-default (enforce)" "/proc/$pid/attr/current"
+fi
 check_restart web $UNIT
 check "the service is removed" swarmctl service rm web
 check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/swarmd/docker

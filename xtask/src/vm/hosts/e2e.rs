@@ -67,6 +67,8 @@ pub fn run_on(package: &Path, prefixes: &[&str], pause: bool) -> Result<()> {
     let installed = report.require("the machine boots and installs the package", || {
         server.wait_for_boot()?;
         server.run("test -e /sys/fs/cgroup/cgroup.controllers")?;
+        // The image lacks this file, which several tests use as their input.
+        server.run("uname -n >/etc/hostname")?;
         server.upload(package)?;
         server.run("dpkg --install /srv/*.deb; systemctl is-active swarmd")?;
         if tests.iter().any(|test| test.starts_with(MIGRATION_TESTS)) {
