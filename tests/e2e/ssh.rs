@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, find_on_path, find_tool};
+use support::{Cluster, Outcome, binary, eventually, find_on_path, find_tool};
 use tempfile::TempDir;
 
 /// A cluster with sshd on m1, and a remote user authorized to log in.
@@ -80,6 +80,11 @@ impl SshFixture {
         fs::write(self.path(name), text).expect("failed to write file");
     }
 
+    /// Returns how often `ssh` has been started.
+    fn login_count(&self) -> usize {
+        fs::read_to_string(self.path("logins")).unwrap_or_default().lines().count()
+    }
+
     /// Returns the SSH URL of the daemon on m1.
     fn ssh_url(&self) -> String {
         let socket = self.cluster.lab().socket_url("m1").expect("node should exist in the lab");
@@ -135,8 +140,7 @@ fn context_connects_through_real_sshd() {
     assert_eq!(ctl(&["node", "ls", "--format", "{{.Hostname}}"]).ok(), "m1\nw1");
     let outcome = ctl(&["run", "--rm", "--node", "w1", "busybox", "sh", "-c", "echo hi; exit 7"]);
     assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
-    let logins = fs::read_to_string(fixture.path("logins")).expect("failed to read login log");
-    assert_eq!(logins.lines().count(), 2, "each command should log in once");
+    assert_eq!(fixture.login_count(), 2, "each command should log in once");
 
     // Copy a file that is larger than any intermediate buffer.
     let file = fixture.path("large");
@@ -155,6 +159,34 @@ fn context_connects_through_real_sshd() {
     assert_eq!(docker(&["ps", "--format", "{{.Names}}"]).ok(), "box");
     let outcome = docker(&["run", "--rm", "busybox", "sh", "-c", "echo hi; exit 7"]);
     assert_eq!((outcome.code, &*outcome.stdout), (Some(7), "hi\n"), "{outcome:#?}");
+
+    check_quiet_reconnect(&fixture);
+}
+
+/// A command that outlasts a restart of the daemon, as during an upgrade, must not print errors.
+fn check_quiet_reconnect(fixture: &SshFixture) {
+    let cluster = &fixture.cluster;
+    let create = "service create --name late --constraint node.labels.late==yes busybox sleep 1000";
+    let args: Vec<&str> = create.split(' ').collect();
+
+    let outcome = std::thread::scope(|scope| {
+        let command = scope.spawn(|| fixture.ctl("user", &args));
+        cluster.wait_task_state("m1", "late", "Pending");
+
+        let before = fixture.login_count();
+        cluster.lab().stop("m1").expect("failed to stop daemon");
+        eventually("several attempts to reconnect", || {
+            let attempts = fixture.login_count() - before;
+            if attempts >= 3 { Ok(()) } else { Err(format!("{attempts} attempts")) }
+        });
+
+        cluster.lab().start("m1").expect("failed to start daemon");
+        cluster.ctl("m1", &["node", "update", "--label-add", "late=yes", "w1"]).ok();
+        command.join().expect("the command's thread panicked")
+    });
+
+    assert_eq!(outcome.code, Some(0), "{outcome:#?}");
+    assert!(!outcome.stderr.contains("error:"), "{outcome:#?}");
 }
 
 fn path_str(path: &Path) -> &str {

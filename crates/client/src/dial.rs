@@ -36,6 +36,24 @@ const EXIT_NOT_FOUND: i32 = 127;
 trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
+/// Whether a command has already been connected.
+#[derive(Clone, Copy)]
+enum Attempt {
+    Initial,
+    Reconnect,
+}
+
+impl Attempt {
+    /// Returns the standard error for `ssh`. A command reconnects repeatedly while a daemon
+    /// restarts, and reports the error itself if it gives up.
+    fn stderr(self) -> Stdio {
+        match self {
+            Self::Initial => Stdio::inherit(),
+            Self::Reconnect => Stdio::null(),
+        }
+    }
+}
+
 /// Daemon endpoints of one cluster, with the credentials to connect to them.
 pub struct Endpoints {
     pub endpoints: Vec<Endpoint>,
@@ -48,7 +66,7 @@ impl Endpoints {
     /// on demand to any available endpoint.
     pub async fn open(self) -> io::Result<Client> {
         let endpoints = Arc::new(self);
-        let stream = endpoints.connect(0).await?;
+        let stream = endpoints.connect(0, Attempt::Initial).await?;
         let first = endpoints.clone().client(0, Some(stream));
         if endpoints.endpoints.len() == 1 || has_leader(&first).await {
             return Ok(first);
@@ -65,7 +83,7 @@ impl Endpoints {
 
     /// Connects to the endpoint at `index`. Fails unless it is a manager that has a leader.
     async fn open_with_leader(self: &Arc<Self>, index: usize) -> io::Result<Client> {
-        let stream = self.connect_to(&self.endpoints[index]).await?;
+        let stream = self.connect_to(&self.endpoints[index], Attempt::Initial).await?;
         let client = self.clone().client(index, Some(stream));
         if has_leader(&client).await { Ok(client) } else { Err(io::Error::other("no leader")) }
     }
@@ -93,7 +111,7 @@ impl Endpoints {
             async move {
                 match stream {
                     Some(stream) => Ok(stream),
-                    None => endpoints.connect(first).await,
+                    None => endpoints.connect(first, Attempt::Reconnect).await,
                 }
             }
         })
@@ -106,16 +124,20 @@ impl Endpoints {
     }
 
     /// Tries the endpoints in order from index `first`.
-    async fn connect(&self, first: usize) -> io::Result<Box<dyn Transport>> {
+    async fn connect(&self, first: usize, attempt: Attempt) -> io::Result<Box<dyn Transport>> {
         let (skipped, preferred) = self.endpoints.split_at(first % self.endpoints.len().max(1));
         let mut attempts = Vec::new();
         for endpoint in preferred.iter().chain(skipped) {
-            attempts.push(self.connect_to(endpoint));
+            attempts.push(self.connect_to(endpoint, attempt));
         }
         first_success(attempts).await
     }
 
-    async fn connect_to(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Transport>> {
+    async fn connect_to(
+        &self,
+        endpoint: &Endpoint,
+        attempt: Attempt,
+    ) -> io::Result<Box<dyn Transport>> {
         match endpoint {
             Endpoint::Unix(path) => Ok(Box::new(swarm_platform::socket::connect(path).await?)),
             Endpoint::Tcp { host, port } => {
@@ -142,7 +164,7 @@ impl Endpoints {
                 }
             }
             Endpoint::Ssh { login, port, socket } => {
-                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket))
+                timeout(SSH_TIMEOUT, connect_ssh(login, *port, socket, attempt))
                     .await
                     .map_err(|_| timed_out(endpoint))?
             }
@@ -197,6 +219,7 @@ async fn connect_ssh(
     login: &str,
     port: Option<u16>,
     socket: &Path,
+    attempt: Attempt,
 ) -> io::Result<Box<dyn Transport>> {
     let host = format!("unix://{}", socket.display());
     let host = shlex::try_quote(&host).map_err(io::Error::other)?;
@@ -206,6 +229,7 @@ async fn connect_ssh(
         .command(&[], &remote_command)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(attempt.stderr())
         .spawn()
         .map_err(|error| io::Error::new(error.kind(), format!("failed to run ssh: {error}")))?;
     let (Some(input), Some(output)) = (ssh.stdin.take(), ssh.stdout.take()) else {
@@ -215,7 +239,6 @@ async fn connect_ssh(
 
     // The daemon sends data first, so EOF indicates a failure.
     if output.fill_buf().await?.is_empty() {
-        // Details have already been printed to stderr by ssh or the remote host.
         return Err(io::Error::other(match ssh.wait().await?.code() {
             Some(EXIT_SSH_FAILED) => format!("ssh login to {login} failed"),
             Some(EXIT_NOT_FOUND) => {
