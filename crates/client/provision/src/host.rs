@@ -103,7 +103,7 @@ impl Host {
             _ => {
                 // Wait for ssh to write its diagnostics.
                 self.session.has_ssh_failed().await;
-                let output = self.session.with_diagnostics(&response.text);
+                let output = self.session.with_diagnostics(&response.text).await;
                 Err(ProvisionError::ConnectionLost { action, output })
             }
         }

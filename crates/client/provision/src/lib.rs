@@ -8,6 +8,7 @@
 //! progress as [`Event`]s. `ssh` itself may prompt on the terminal.
 #![forbid(unsafe_code)]
 
+mod diagnostics;
 mod error;
 mod facts;
 mod host;

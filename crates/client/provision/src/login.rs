@@ -35,7 +35,7 @@ async fn check_root(session: &mut Session, response: &Response) -> Result<()> {
         Marker::Password => Err(ProvisionError::PasswordRejected),
         _ => {
             let has_ssh_failed = session.has_ssh_failed().await;
-            let output = session.with_diagnostics(&response.text);
+            let output = session.with_diagnostics(&response.text).await;
             if has_ssh_failed {
                 Err(ProvisionError::Connect { output })
             } else {
@@ -48,7 +48,7 @@ async fn check_root(session: &mut Session, response: &Response) -> Result<()> {
 async fn start_script(session: &mut Session) -> Result<()> {
     let response = session.exchange(script::SERVER.as_bytes()).await?;
     if response.marker != Marker::Ok {
-        let output = session.with_diagnostics(&response.text);
+        let output = session.with_diagnostics(&response.text).await;
         return Err(ProvisionError::Step { action: "start the installation script", output });
     }
     Ok(())

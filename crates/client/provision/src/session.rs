@@ -2,8 +2,7 @@
 //! lines.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::timeout;
 
+use crate::diagnostics::Diagnostics;
 use crate::error::{ProvisionError, Result};
 
 /// The first two options detect a dead connection. The others disable settings that are meant for
@@ -34,8 +34,6 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_LINE_LENGTH: u64 = 64 << 10;
 /// Maximum number of lines retained from a response.
 const MAX_LINES: usize = 100;
-/// Number of bytes reported from the end of the diagnostics of `ssh`.
-const DIAGNOSTICS_LENGTH: u64 = 2048;
 
 /// End of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,21 +62,21 @@ pub struct Session {
     ssh: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
-    /// Standard error of `ssh`. A file, because a shared connection can keep a pipe open after
-    /// `ssh` exits.
-    diagnostics: File,
+    diagnostics: Diagnostics,
 }
 
 impl Session {
     /// Starts `ssh`. The remote command is a single word, so that every login shell can run it.
     pub fn open(destination: &Destination) -> io::Result<Self> {
-        let diagnostics = tempfile::tempfile()?;
         let mut command = destination.command(&SSH_OPTIONS, "sh");
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(diagnostics.try_clone()?);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut ssh = command.kill_on_drop(true).spawn()?;
 
-        let output =
-            ssh.stdout.take().ok_or_else(|| io::Error::other("its output is not a pipe"))?;
+        let (Some(output), Some(errors)) = (ssh.stdout.take(), ssh.stderr.take()) else {
+            return Err(io::Error::other("its output is not a pipe"));
+        };
+
+        let diagnostics = Diagnostics::collect(errors);
         Ok(Self { input: ssh.stdin.take(), output: BufReader::new(output), ssh, diagnostics })
     }
 
@@ -149,17 +147,8 @@ impl Session {
     }
 
     /// Returns `output`, followed by the last diagnostics of `ssh`.
-    pub fn with_diagnostics(&mut self, output: &str) -> String {
-        let length = self.diagnostics.metadata().map_or(0, |metadata| metadata.len());
-        let start = SeekFrom::Start(length.saturating_sub(DIAGNOSTICS_LENGTH));
-
-        // The caller is reporting another error, which a failure to read must not replace.
-        let mut bytes = Vec::new();
-        if self.diagnostics.seek(start).is_ok() {
-            let _ = self.diagnostics.read_to_end(&mut bytes);
-        }
-
-        format!("{output}\n{}", String::from_utf8_lossy(&bytes))
+    pub async fn with_diagnostics(&mut self, output: &str) -> String {
+        format!("{output}\n{}", self.diagnostics.text().await)
     }
 }
 
