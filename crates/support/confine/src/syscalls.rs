@@ -87,7 +87,8 @@ fn conditional_rules(confinement: &Confinement) -> Vec<(&'static str, ScmpArgCom
     // PID 0 is the calling process.
     rules.push(("prlimit64", arg_equals(0, 0)));
     for request in [libc::FICLONE, libc::FIONBIO, libc::FIONREAD] {
-        rules.push(("ioctl", arg_equals(1, request)));
+        #[allow(clippy::unnecessary_cast, reason = "the type is an int with musl")]
+        rules.push(("ioctl", arg_equals(1, request as u64)));
     }
     if confinement.allow_network {
         for family in [libc::AF_INET, libc::AF_INET6] {
