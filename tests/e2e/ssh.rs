@@ -166,7 +166,8 @@ fn context_connects_through_real_sshd() {
 /// A command that outlasts a restart of the daemon, as during an upgrade, must not print errors.
 fn check_quiet_reconnect(fixture: &SshFixture) {
     let cluster = &fixture.cluster;
-    let create = "service create --name late --constraint node.labels.late==yes busybox sleep 1000";
+    let create = "service create --name late --timeout 120s --constraint node.labels.late==yes \
+                  busybox sleep 1000";
     let args: Vec<&str> = create.split(' ').collect();
 
     let outcome = std::thread::scope(|scope| {

@@ -11,13 +11,14 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use swarm_api::sanitize::escape_single_line;
 use swarm_ca::ClientCredentials;
 use swarm_rpc::InfoRequest;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};
 use tokio::time::timeout;
 
 use crate::endpoint::Endpoint;
-use crate::ssh::{Destination, EXIT_SSH_FAILED};
+use crate::ssh::{Destination, Diagnostics, EXIT_SSH_FAILED};
 use crate::{Client, Connection};
 
 /// Delay before the next endpoint is tried in parallel.
@@ -45,11 +46,11 @@ enum Attempt {
 
 impl Attempt {
     /// Returns the standard error for `ssh`. A command reconnects repeatedly while a daemon
-    /// restarts, and reports the error itself if it gives up.
+    /// restarts, and reports only the last error if it gives up.
     fn stderr(self) -> Stdio {
         match self {
             Self::Initial => Stdio::inherit(),
-            Self::Reconnect => Stdio::null(),
+            Self::Reconnect => Stdio::piped(),
         }
     }
 }
@@ -236,27 +237,39 @@ async fn connect_ssh(
         return Err(io::Error::other("failed to open stdin and stdout of ssh"));
     };
     let mut output = BufReader::new(output);
+    let mut diagnostics = ssh.stderr.take().map(Diagnostics::collect);
 
     // The daemon sends data first, so EOF indicates a failure.
     if output.fill_buf().await?.is_empty() {
-        return Err(io::Error::other(match ssh.wait().await?.code() {
-            Some(EXIT_SSH_FAILED) => format!("ssh login to {login} failed"),
-            Some(EXIT_NOT_FOUND) => {
-                format!(
-                    "swarmctl not found on {login}: it must be on the PATH of non-interactive \
-                     SSH sessions"
-                )
-            }
-            _ => format!(
-                "{login} has no permission to use {}, or swarmd is not running",
-                socket.display()
-            ),
-        }));
+        let mut message = explain_exit(ssh.wait().await?.code(), login, socket);
+        if let Some(diagnostics) = &mut diagnostics
+            && let Some(line) = diagnostics.text().await.trim_end().lines().last()
+        {
+            message = format!("{message} ({})", escape_single_line(line));
+        }
+        return Err(io::Error::other(message));
     }
 
-    // ssh exits when its stdin is closed.
-    tokio::spawn(async move { ssh.wait().await });
+    // ssh exits when its stdin is closed. Until then, its standard error must be read.
+    tokio::spawn(async move {
+        let _diagnostics = diagnostics;
+        ssh.wait().await
+    });
     Ok(Box::new(join(output, input)))
+}
+
+/// Describes the exit code of an `ssh` that has not reached the daemon.
+fn explain_exit(code: Option<i32>, login: &str, socket: &Path) -> String {
+    match code {
+        Some(EXIT_SSH_FAILED) => format!("ssh login to {login} failed"),
+        Some(EXIT_NOT_FOUND) => format!(
+            "swarmctl not found on {login}: it must be on the PATH of non-interactive SSH sessions"
+        ),
+        _ => format!(
+            "{login} has no permission to use {}, or swarmd is not running",
+            socket.display()
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! SSH destinations, and the `ssh` command that connects to them. The system's `ssh` is used, so
 //! the user's configuration, agent and jump hosts apply.
 
+mod diagnostics;
+
 use std::fmt::{Display, Formatter};
 use std::path::Path;
 use std::str::FromStr;
 
 use tokio::process::Command;
 
+pub use self::diagnostics::Diagnostics;
 use crate::endpoint::{DEFAULT_SOCKET, Endpoint};
 
 /// Exit code of `ssh` if the connection or login fails.

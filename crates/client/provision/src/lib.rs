@@ -8,7 +8,6 @@
 //! progress as [`Event`]s. `ssh` itself may prompt on the terminal.
 #![forbid(unsafe_code)]
 
-mod diagnostics;
 mod error;
 mod facts;
 mod host;

@@ -6,12 +6,11 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use swarm_client::ssh::{Destination, EXIT_SSH_FAILED};
+use swarm_client::ssh::{Destination, Diagnostics, EXIT_SSH_FAILED};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::timeout;
 
-use crate::diagnostics::Diagnostics;
 use crate::error::{ProvisionError, Result};
 
 /// The first two options detect a dead connection. The others disable settings that are meant for

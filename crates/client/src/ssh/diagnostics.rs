@@ -20,6 +20,7 @@ pub struct Diagnostics {
 }
 
 impl Diagnostics {
+    /// Starts reading. Requires a Tokio runtime.
     pub fn collect(stream: impl AsyncRead + Send + Unpin + 'static) -> Self {
         let (sender, tail) = watch::channel(Vec::new());
         Self { tail, reader: tokio::spawn(read_tail(stream, sender)) }
