@@ -38,8 +38,7 @@ pub fn run(names: &[String]) -> Result<()> {
         if names.len() > 1 {
             bail!("the {} suite uses a different VM and must be run alone", arm64::SUITE);
         }
-        setup::run(setup::Purpose::Build)?;
-        return arm64::run(&Compiler::Rustc.build("--bins")?);
+        return arm64::run();
     }
 
     match names {

@@ -229,8 +229,8 @@ fn run_benchmarks(release: &Release, _: u64) -> Result<()> {
     bench::run(&args)
 }
 
-fn run_arm64(release: &Release, _: u64) -> Result<()> {
-    vm::arm64::run(&release.package()?.bin_dir)
+fn run_arm64(_: &Release, _: u64) -> Result<()> {
+    vm::arm64::run()
 }
 
 fn run_fuzz(_: &Release, _: u64) -> Result<()> {

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 
 use super::{kernel, machine};
 use crate::architecture::Architecture;
+use crate::compiler::Compiler;
 use crate::package::options::{Format, Options};
 use crate::release::{self, Profile};
 use crate::setup::foreign::ForeignPackages;
@@ -27,9 +28,9 @@ const INSTALL_PACKAGES: [&str; 5] =
 /// The scripts that the guest runs. The first one installs the release.
 const GUEST_SUITES: &str = "arm64,smoke";
 
-/// Builds the release and the VM, and runs the checks. `host_bin_dir` contains a `swarmctl` for
-/// this machine.
-pub fn run(host_bin_dir: &Path) -> Result<()> {
+/// Builds the release and the VM, and runs the checks.
+pub fn run() -> Result<()> {
+    setup::run(setup::Purpose::Build)?;
     if !process::is_installed(EMULATOR) {
         setup::install(&["qemu-system-arm"])?;
     }
@@ -37,7 +38,7 @@ pub fn run(host_bin_dir: &Path) -> Result<()> {
     let directory = workspace::metadata()?.target_dir.join("vm/arm64");
     let options = Options { compression: 1, formats: vec![Format::Tar], ..Options::default() };
     let release = options.create_output(&directory.join("release"))?;
-    let swarmctl = host_bin_dir.join("swarmctl");
+    let swarmctl = Compiler::Rustc.build("--bin=swarmctl")?.join("swarmctl");
     release::build(Architecture::Aarch64, Profile::Dev, &swarmctl, &release, &options)?;
 
     let system = directory.join("system");
