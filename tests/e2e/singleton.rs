@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use support::{Cluster, eventually_within};
+use support::{Cluster, eventually, eventually_within};
 
 #[test]
 #[ignore = "needs root"]
@@ -25,4 +25,29 @@ fn partitioned_node_stops_singleton_before_replacement_starts() {
         );
         if replaced { Ok(()) } else { Err(format!("{running:?}, old task alive: {old_alive}")) }
     });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn singleton_without_restart_attempts_returns_after_a_loss_of_quorum() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let restart = "--restart-max-attempts 1 --restart-delay 0s";
+    cluster.create_idle("db", &format!("--singleton --constraint node.role==worker {restart}"));
+    cluster.wait_running("m1", "db", 1);
+
+    // A real crash uses the only attempt.
+    let first = cluster.wait_container("db", "w1");
+    cluster.run_on_host("w1", &format!("kill -KILL {}", first.pid)).ok();
+    cluster.wait_task_state("m1", "db", "Failed");
+    cluster.wait_running("m1", "db", 1);
+
+    cluster.lab().kill("m1").expect("failed to kill daemon");
+    eventually("the lease expires", || {
+        let containers = cluster.service_containers("db");
+        if containers.is_empty() { Ok(()) } else { Err(format!("{containers:?}")) }
+    });
+
+    cluster.lab().start("m1").expect("failed to start daemon");
+    cluster.wait_task_error("m1", "db", "lease expired");
+    cluster.wait_running("m1", "db", 1);
 }

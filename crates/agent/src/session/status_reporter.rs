@@ -98,6 +98,7 @@ fn without_details(update: &TaskStatusUpdate, rejection: &str) -> TaskStatusUpda
     let has_terminated = status.state() > TaskState::Running;
     if has_terminated {
         minimal.err = err;
+        minimal.termination_reason = status.termination_reason;
     }
     minimal.truncate_messages();
     TaskStatusUpdate { task_id: update.task_id.clone(), status: Some(minimal) }

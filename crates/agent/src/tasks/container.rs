@@ -222,6 +222,11 @@ impl Controller for ContainerController {
         matches!(phase, Some(Phase::Exited(exit)) if exit.node_restarted)
     }
 
+    fn has_lost_lease(&self) -> bool {
+        let phase = self.find_container().map(|container| container.phase);
+        matches!(phase, Some(Phase::Exited(exit)) if exit.lease_expired)
+    }
+
     fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
         let mut assignments = self.node.assignments.clone();
         Box::pin(async move {

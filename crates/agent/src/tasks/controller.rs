@@ -68,6 +68,10 @@ pub trait Controller: Send + Sync + 'static {
     fn was_lost_in_reboot(&self) -> bool {
         false
     }
+    /// Returns whether the container was killed because its singleton lease expired.
+    fn has_lost_lease(&self) -> bool {
+        false
+    }
     /// Waits for assignments, and returns whether they arrived in time.
     fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move { true })

@@ -30,6 +30,18 @@ impl Lease {
         if remaining.is_zero() { None } else { Some(remaining) }
     }
 
+    /// Waits until the node holds the lease, and returns the remaining time. Returns `None` if the
+    /// agent has stopped.
+    pub async fn wait(&self) -> Option<Duration> {
+        let mut renewals = self.0.clone();
+        loop {
+            if let Some(remaining) = self.remaining() {
+                return Some(remaining);
+            }
+            renewals.changed().await.ok()?;
+        }
+    }
+
     /// Forwards each renewal to the shims until canceled.
     pub async fn run(mut self, engine: Engine, cancel: CancellationToken) {
         loop {
@@ -60,4 +72,24 @@ impl Lease {
 fn is_running_singleton(container: &ContainerState) -> bool {
     container.phase == Phase::Running
         && container.task_labels().is_some_and(|labels| labels.contains_key(SINGLETON_LABEL))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn wait_ignores_a_renewal_that_has_already_expired() {
+        let expiry = watch::Sender::new(None);
+        let lease = Lease::new(expiry.subscribe());
+        let mut wait = Box::pin(lease.wait());
+
+        expiry.send_replace(Some(Instant::now()));
+        assert_eq!((&mut wait).now_or_never(), None);
+
+        expiry.send_replace(Some(Instant::now() + Duration::from_secs(3600)));
+        assert!(wait.await.is_some());
+    }
 }

@@ -572,6 +572,10 @@ impl TaskActor {
             return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
         }
 
+        if self.controller.has_lost_lease() {
+            self.status.set_termination_reason(TerminationReason::LeaseExpired);
+        }
+
         let state = failure_state(self.status.state());
         if state == TaskState::Failed {
             self.controller.observe_failure().await;

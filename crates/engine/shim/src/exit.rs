@@ -23,6 +23,9 @@ pub struct ExitStatus {
     /// processes at the end of a shutdown.
     #[serde(default)]
     pub shim_received_sigterm: bool,
+    /// Whether the shim killed the container because its lease expired.
+    #[serde(default)]
+    pub lease_expired: bool,
     /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have
     /// stopped the container.
     #[serde(skip)]

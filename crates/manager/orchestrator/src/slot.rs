@@ -97,6 +97,12 @@ pub(crate) fn self_terminated(task: &Task) -> bool {
     exited_unexpectedly(task) && termination_reason(task) != TerminationReason::NodeRestarted
 }
 
+/// Returns whether the exit counts toward the restart limit. An expired lease must not leave a service
+/// down for good. It still causes backoff and fails an update, because the task may have starved its node.
+pub(crate) fn uses_restart_attempt(task: &Task) -> bool {
+    self_terminated(task) && termination_reason(task) != TerminationReason::LeaseExpired
+}
+
 fn termination_reason(task: &Task) -> TerminationReason {
     task.status
         .as_ref()

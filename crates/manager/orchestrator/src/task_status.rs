@@ -110,16 +110,23 @@ fn apply_update(
     Some(task)
 }
 
+/// A reason exempts the task from its restart limit, so it must fit the task.
+fn may_node_report(task: &Task, reason: TerminationReason) -> bool {
+    match reason {
+        TerminationReason::NodeRestarted => task.state() == TaskState::Running,
+        TerminationReason::LeaseExpired => {
+            is_singleton(task) && task.desired_state() >= TaskState::Running
+        }
+        TerminationReason::Evicted | TerminationReason::Unspecified => false,
+    }
+}
+
 /// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the
 /// task's own.
 pub(crate) fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
 
-    // A node may report only `NodeRestarted`, and only for a running task. Managers set the other
-    // termination reasons.
-    if status.termination_reason() != TerminationReason::NodeRestarted
-        || task.state() != TaskState::Running
-    {
+    if !may_node_report(task, status.termination_reason()) {
         status.set_termination_reason(TerminationReason::Unspecified);
     }
 

@@ -276,10 +276,14 @@ impl ContainerController {
             return Ok(());
         }
 
-        let Some(remaining) = self.node.lease.remaining() else {
-            let message = "waiting for a singleton lease from the managers";
+        // The wait has no limit, because a failure would blame the service for a loss of quorum.
+        let message = "waiting for a singleton lease from the managers";
+        self.progress.send_replace(message.into());
+        let Some(remaining) = self.node.lease.wait().await else {
             return Err(StepError::Temporary(message.into()));
         };
+
+        self.progress.send_replace("starting the container".into());
         Ok(self.node.engine.renew_lease(&container.id, remaining).await?)
     }
 }

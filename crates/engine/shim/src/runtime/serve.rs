@@ -502,6 +502,7 @@ impl Server {
         self.log.flush();
 
         let mut status = self.exit_status.take().unwrap_or_default();
+        status.lease_expired = self.lease_expired;
         status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_kills = crate::cgroup::oom_kills(&self.container.cgroup);
         status.oom_killed = status.oom_kills > 0;

@@ -8,6 +8,8 @@ use swarm_api::{
 };
 use swarm_raft_store::View;
 
+use super::crash_loop::has_exited;
+
 /// Computes the rollout status of a service with the given task counts.
 pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> RolloutStatus {
     if service.is_job() {
@@ -96,10 +98,16 @@ fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String>
         return Some(format!("{} (restart condition is none)", newest.describe_failure()));
     }
 
-    // `tasks` has the original task and one for each restart, so it is longer than the maximum once
-    // all restarts are used up. A maximum of 0 means that restarts are unlimited.
+    // A reboot or an expired lease uses no attempt.
+    if !has_exited(newest) {
+        return None;
+    }
+
+    // The original task and each restart have exited, which is one more than the maximum once all
+    // restarts are used up. A maximum of 0 means that restarts are unlimited.
+    let exits = tasks.iter().filter(|task| has_exited(task)).count();
     let attempts = restart.max_attempts;
-    if attempts > 0 && tasks.len() as u64 > attempts {
+    if attempts > 0 && exits as u64 > attempts {
         return Some(format!(
             "{} (not restarted after {attempts} attempts)",
             newest.describe_failure()

@@ -9,7 +9,7 @@ use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
 use swarm_throttle::Backoff;
 
 use super::node_condition::NodeCondition;
-use super::{exited_unexpectedly, self_terminated, status_time};
+use super::{exited_unexpectedly, self_terminated, status_time, uses_restart_attempt};
 use crate::pass::Pass;
 
 /// Minimum number of consecutive restarts that use the configured delay without backoff.
@@ -45,7 +45,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
     }
 
     // A limit of 0 means unlimited. Tasks that were stopped from outside use up no attempts.
-    if policy.max_attempts == 0 || !self_terminated(task) {
+    if policy.max_attempts == 0 || !uses_restart_attempt(task) {
         return true;
     }
 
@@ -57,7 +57,7 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
     let attempts_in_window = slot_tasks.iter().map(Borrow::borrow).filter(|other: &&Task| {
         other.id != task.id
             && other.spec_version == task.spec_version
-            && self_terminated(other)
+            && uses_restart_attempt(other)
             && status_time(other) >= since
     });
     (attempts_in_window.count() as u64) < policy.max_attempts
@@ -119,7 +119,7 @@ impl RestartCounts {
         let crashed = old.state() != TaskState::Complete && run_time < threshold;
 
         RestartCounts {
-            restarts: old.restart_count.saturating_add(1),
+            restarts: old.restart_count.saturating_add(uses_restart_attempt(old).into()),
             consecutive_failures: if crashed {
                 old.consecutive_failures.saturating_add(1)
             } else {

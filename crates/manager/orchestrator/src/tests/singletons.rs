@@ -44,6 +44,32 @@ fn expired_lease_of_a_replaced_task_is_not_a_crash() {
 }
 
 #[test]
+fn expired_lease_uses_no_restart_attempt_of_a_singleton() {
+    let mut expired = TaskStatus { state: TaskState::Failed.into(), ..TaskStatus::default() };
+    expired.set_termination_reason(TerminationReason::LeaseExpired);
+
+    // Other tasks have no lease, so a node cannot exempt them from the limit.
+    for (singleton, expected_running) in [(true, 1), (false, 0)] {
+        let mut world = World::new(&["a"]);
+        world.create_service("db", 1, |spec| {
+            let template = task_template(spec);
+            template.singleton = singleton;
+            template.restart.get_or_insert_default().max_attempts = 1;
+        });
+        world.converge();
+
+        for _ in 0..2 {
+            let task = active_task(&world);
+            let status = crate::task_status::sanitize(&task, &expired);
+            world.edit::<Task>(&task.id, |task| task.status = Some(status));
+            world.run_passes();
+            world.advance_secs(10);
+        }
+        assert_eq!(world.running_count("db"), expected_running, "singleton: {singleton}");
+    }
+}
+
+#[test]
 fn backward_clock_step_does_not_extend_the_lease() {
     let mut world = world_with_singleton();
     let node_id = active_task(&world).node_id;
