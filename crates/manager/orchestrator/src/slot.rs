@@ -98,7 +98,7 @@ pub(crate) fn self_terminated(task: &Task) -> bool {
 }
 
 /// Returns whether the exit counts toward the restart limit. An expired lease must not leave a service
-/// down for good. It still causes backoff and fails an update, because the task may have starved its node.
+/// down permanently. It still causes backoff and fails an update, because the task may have starved its node.
 pub(crate) fn uses_restart_attempt(task: &Task) -> bool {
     self_terminated(task) && termination_reason(task) != TerminationReason::LeaseExpired
 }
