@@ -61,7 +61,7 @@ fn expired_lease_uses_no_restart_attempt_of_a_singleton() {
         for _ in 0..2 {
             let task = active_task(&world);
             let status = crate::task_status::sanitize(&task, &expired);
-            world.edit::<Task>(&task.id, |task| task.status = Some(status));
+            world.edit::<Task>(&task.id, |task| task.status = Some(status.clone()));
             world.run_passes();
             world.advance_secs(10);
         }
