@@ -133,8 +133,8 @@ impl Agent {
         // The session writes to these channels, and the other components observe them.
         let (assignments_sender, assignments) = watch::channel(None::<Arc<Assignments>>);
         let (session_sender, session) = watch::channel(SessionState::default());
-        let lease_expiry = watch::Sender::new(None);
-        let lease = Lease::new(lease_expiry.subscribe());
+        let lease_renewals = watch::Sender::new(None);
+        let lease = Lease::new(lease_renewals.subscribe());
 
         let task_dir = config.state_dir.join("tasks");
         let (store, task_ids) = open_task_store(&task_dir)?;
@@ -252,7 +252,7 @@ impl Agent {
             doctor: doctor.clone(),
             state: session_sender,
             assignments: assignments_sender,
-            lease_expiry,
+            lease_renewals,
             shutting_down: host_shutdown.announced.clone(),
         };
         if let Some(reason) = session_config.machine.stored_rejection() {

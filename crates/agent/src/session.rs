@@ -39,6 +39,7 @@ use crate::networks::Networks;
 use crate::networks::drain::report_applied_version;
 use crate::session_state::{AccessListAge, Connection, SessionState};
 use crate::tasks::controller::Executor;
+use crate::tasks::lease::Renewal;
 use crate::tasks::status_queue::StatusQueue;
 use crate::usage::{self, UsageFeed};
 
@@ -84,8 +85,8 @@ pub struct SessionConfig {
     pub doctor: Doctor,
     pub state: watch::Sender<SessionState>,
     pub assignments: watch::Sender<Option<Arc<Assignments>>>,
-    /// Expiration time of the node's singleton lease. Renewed by each heartbeat.
-    pub lease_expiry: watch::Sender<Option<Instant>>,
+    /// The latest renewal of the node's singleton lease.
+    pub lease_renewals: watch::Sender<Option<Renewal>>,
     /// Canceled when the host starts to shut down.
     pub shutting_down: CancellationToken,
 }
@@ -387,7 +388,10 @@ async fn send_heartbeats(
             config.machine.record_seen_version(version);
         }
         if let Some(lease) = &response.lease {
-            config.lease_expiry.send_replace(Some(sent_at + swarm_api::time::to_std(lease)));
+            config.lease_renewals.send_replace(Some(Renewal {
+                session_id: session_id.to_owned(),
+                expires_at: sent_at + swarm_api::time::to_std(lease),
+            }));
         }
         period = to_std_or(response.period.as_ref(), DEFAULT_HEARTBEAT_PERIOD);
         let usage_period = to_std_or(response.usage_period.as_ref(), usage::DEFAULT_PERIOD);

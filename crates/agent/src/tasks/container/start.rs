@@ -279,7 +279,8 @@ impl ContainerController {
         // The wait has no limit, because a failure would blame the service for a loss of quorum.
         let message = "waiting for a singleton lease from the managers";
         self.progress.send_replace(message.into());
-        let Some(remaining) = self.node.lease.wait().await else {
+        let assignments = self.node.assignments.clone();
+        let Some(remaining) = self.node.lease.wait(self.task.id(), assignments).await else {
             return Err(StepError::Temporary(message.into()));
         };
 
