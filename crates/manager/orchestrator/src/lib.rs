@@ -62,6 +62,7 @@ pub use pass::plan::Plan;
 pub use rebalance::{Relocation, plan_relocations, relocate};
 pub use runner::{ReconcileError, run, run_with_clock};
 pub use simulate::simulate;
+pub use slot::restart_policy::should_restart;
 pub use slot::up_to_date::meets_constraints;
 
 use orchestrate::depends_on;

@@ -119,9 +119,12 @@ fn in_slot<'v>(service: &Service, tasks: &[&'v Task], now: UnixTime) -> Option<C
     let crashed: Vec<&Task> = exited.take_while(|task| is_crash(service, task)).collect();
     let last = *crashed.first()?;
 
-    // The history of the slot may be shorter than the loop.
-    let retained = u32::try_from(crashed.len()).unwrap_or(u32::MAX);
-    let count = retained.max(current.consecutive_failures + u32::from(current.has_failed()));
+    // The history of the slot may be shorter than the loop. The counter of the restart backoff
+    // covers all of it, but also includes expired leases.
+    let mut count = u32::try_from(crashed.len()).unwrap_or(u32::MAX);
+    if !tasks.iter().any(|task| has_lost_lease(task)) {
+        count = count.max(current.consecutive_failures + u32::from(current.has_failed()));
+    }
 
     let longest_run = crashed.iter().map(|task| run_time(task, now)).max().unwrap_or_default();
     let is_looping = count >= CRASH_LOOP_FAILURES && !is_stable(current, longest_run, now);
@@ -154,6 +157,11 @@ pub fn has_exited(task: &Task) -> bool {
     let reason = task.status.as_ref().map(|status| status.termination_reason());
     matches!(task.state(), TaskState::Complete | TaskState::Failed | TaskState::Rejected)
         && reason == Some(TerminationReason::Unspecified)
+}
+
+fn has_lost_lease(task: &Task) -> bool {
+    let reason = task.status.as_ref().map(|status| status.termination_reason());
+    reason == Some(TerminationReason::LeaseExpired)
 }
 
 fn is_crash(service: &Service, task: &Task) -> bool {

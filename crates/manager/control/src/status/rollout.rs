@@ -6,9 +6,8 @@ use swarm_api::{
     JobRun, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service, ServiceCounts, Task,
     TaskState, UpdateState, slot,
 };
+use swarm_orchestrator::should_restart;
 use swarm_raft_store::View;
-
-use super::crash_loop::has_exited;
 
 /// Computes the rollout status of a service with the given task counts.
 pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> RolloutStatus {
@@ -98,20 +97,9 @@ fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String>
         return Some(format!("{} (restart condition is none)", newest.describe_failure()));
     }
 
-    // A reboot or an expired lease uses no attempt.
-    if !has_exited(newest) {
+    if should_restart(newest, tasks) {
         return None;
     }
-
-    // The original task and each restart have exited, which is one more than the maximum once all
-    // restarts are used up. A maximum of 0 means that restarts are unlimited.
-    let exits = tasks.iter().filter(|task| has_exited(task)).count();
     let attempts = restart.max_attempts;
-    if attempts > 0 && exits as u64 > attempts {
-        return Some(format!(
-            "{} (not restarted after {attempts} attempts)",
-            newest.describe_failure()
-        ));
-    }
-    None
+    Some(format!("{} (not restarted after {attempts} attempts)", newest.describe_failure()))
 }

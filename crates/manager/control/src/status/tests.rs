@@ -6,7 +6,7 @@ use swarm_api::time::UnixTime;
 use swarm_api::*;
 use swarm_raft_store::{Store, StoreError};
 
-use super::{StatusCache, affected_statuses, service_status};
+use super::{StatusCache, affected_statuses, crash_loop, service_status};
 
 fn service(mode: service_spec::Mode, restart: RestartPolicy) -> Service {
     let spec = ServiceSpec {
@@ -43,6 +43,12 @@ fn running() -> Task {
 
 fn failed() -> Task {
     task(1, TaskState::Failed, TaskState::Shutdown)
+}
+
+fn lease_expired() -> Task {
+    let mut task = failed();
+    task.status.as_mut().unwrap().set_termination_reason(TerminationReason::LeaseExpired);
+    task
 }
 
 /// Returns a store with the service and its tasks, which are created in order.
@@ -109,9 +115,40 @@ async fn rollout_fails_when_restart_policy_allows_no_retry() {
     assert_eq!(rollout(&one_shot, &[completed]).await.0, State::Converged);
     let reason = "web.1: failed: exit 1 (restart condition is none)";
     assert_eq!(rollout(&one_shot, &[failed()]).await, (State::Failed, reason.into()));
+}
+
+#[tokio::test]
+async fn rollout_fails_after_the_last_attempt_even_if_the_history_is_incomplete() {
     let limited = replicated(RestartCondition::Any, 1);
-    assert_eq!(rollout(&limited, &[failed()]).await.0, State::Progressing);
-    assert_eq!(rollout(&limited, &[failed(), failed()]).await.0, State::Failed);
+    let first = Task { spec: limited.task_spec().cloned().map(Into::into), ..failed() };
+    let restarted = |task| Task {
+        spec: limited.task_spec().cloned().map(Into::into),
+        restart_count: 1,
+        ..task
+    };
+
+    for (history, expected) in [
+        (vec![first.clone()], State::Progressing),
+        (vec![first.clone(), restarted(failed())], State::Failed),
+        (vec![first, restarted(lease_expired())], State::Progressing),
+        (vec![restarted(lease_expired()), restarted(failed())], State::Failed),
+    ] {
+        assert_eq!(rollout(&limited, &history).await.0, expected);
+    }
+}
+
+#[tokio::test]
+async fn expired_leases_do_not_turn_one_crash_into_a_loop() {
+    let service = replicated(RestartCondition::Any, 0);
+    let current = Task { consecutive_failures: 3, ..running() };
+
+    for (history, is_loop) in [
+        (vec![failed(), current.clone()], true),
+        (vec![failed(), lease_expired(), lease_expired(), current], false),
+    ] {
+        let view = store_with(&service, &history).await.view();
+        assert_eq!(crash_loop::find(&view, &service, UnixTime::EPOCH).is_some(), is_loop);
+    }
 }
 
 #[tokio::test]

@@ -36,7 +36,7 @@ pub(crate) fn is_finished(task: &Task) -> bool {
 
 /// Returns whether `task` should be replaced after terminating. `slot_tasks` contains all tasks of
 /// its slot.
-pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
+pub fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
     let policy = restart_policy(task);
     match policy.condition() {
         RestartCondition::None => return false,
