@@ -20,9 +20,9 @@ use crate::assignment::Assignments;
 use crate::networks::in_flight::InFlight;
 use crate::session_state::{Connection, SessionState, next_connection};
 
-/// Maximum time that draining may delay a task's shutdown. Most delays are shorter, because a
-/// leader is elected within seconds and unreachable nodes are marked down.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a leader has to confirm a task's removal. Most delays are shorter, because unreachable
+/// nodes are marked down.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before asking the managers again. They usually hold the call while the task has requests.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -93,11 +93,15 @@ impl DrainWaiter {
         Self { session }
     }
 
-    /// Waits until no node routes new connections to the task, for at most `DRAIN_TIMEOUT`. Then
-    /// waits for the requests that are in flight or that HTTP proxies have in progress, for at most
-    /// `grace_period`.
-    pub async fn wait(&self, task: &Task, grace_period: Duration) -> Drain {
-        let Ok(response) = timeout(DRAIN_TIMEOUT, self.wait_for_managers(task)).await else {
+    /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`] in one
+    /// session and `limit` in total. Then waits for the requests that are in flight or that HTTP
+    /// proxies have in progress, for at most `grace_period`.
+    pub async fn wait(&self, task: &Task, limit: Duration, grace_period: Duration) -> Drain {
+        let response = tokio::select! {
+            response = timeout(limit, self.wait_for_managers(task)) => response.ok(),
+            () = self.session_timeout() => None,
+        };
+        let Some(response) = response else {
             return Drain { result: Err(DrainError::Unconfirmed), has_outdated_nodes: true };
         };
 
@@ -108,6 +112,19 @@ impl DrainWaiter {
             result = Err(DrainError::RequestsInProgress { waited: grace_period });
         }
         Drain { result, has_outdated_nodes: response.has_outdated_nodes }
+    }
+
+    /// Returns once a single session has stayed open for [`DRAIN_TIMEOUT`]. Time without a leader
+    /// does not count, because no node can learn of the removal then.
+    async fn session_timeout(&self) {
+        let mut session = self.session.clone();
+        let mut connection = session.borrow().connection.clone();
+        loop {
+            connection = tokio::select! {
+                () = sleep(DRAIN_TIMEOUT), if connection.is_some() => return,
+                next = next_connection(&mut session, connection.as_ref()) => next,
+            };
+        }
     }
 
     async fn wait_for_requests(&self, task: &Task) {
@@ -209,6 +226,8 @@ fn applied_request(
 
 #[cfg(test)]
 mod tests {
+    use tonic::transport::Channel;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -216,9 +235,28 @@ mod tests {
         let session = watch::Sender::new(SessionState::default());
         let waiter = DrainWaiter::new(session.subscribe());
 
-        let drain = waiter.wait(&Task::default(), Duration::ZERO).await;
+        let drain = waiter.wait(&Task::default(), DRAIN_TIMEOUT, Duration::ZERO).await;
         assert_eq!(drain.result, Err(DrainError::Unconfirmed));
         assert!(drain.has_outdated_nodes);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_leader_gets_the_whole_timeout_after_an_outage() {
+        let session = watch::Sender::new(SessionState::default());
+        let waiter = DrainWaiter::new(session.subscribe());
+        let task = Task::default();
+
+        let mut wait = Box::pin(waiter.wait(&task, DRAIN_TIMEOUT * 10, Duration::ZERO));
+        timeout(DRAIN_TIMEOUT * 2, &mut wait).await.unwrap_err();
+
+        // A channel without endpoints never responds.
+        let (channel, _endpoints) = Channel::balance_channel::<u32>(1);
+        let connection = Connection { channel, manager_addr: "m1".into(), session_id: "a".into() };
+        session.send_modify(|state| state.connection = Some(connection));
+        timeout(DRAIN_TIMEOUT / 2, &mut wait).await.unwrap_err();
+
+        let drain = timeout(DRAIN_TIMEOUT, wait).await.unwrap();
+        assert_eq!(drain.result, Err(DrainError::Unconfirmed));
     }
 
     #[test]

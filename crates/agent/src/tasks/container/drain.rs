@@ -11,12 +11,17 @@ use swarm_overlay_net::SilentPorts;
 use tokio::time::sleep;
 
 use super::ContainerController;
+use crate::networks::drain::DRAIN_TIMEOUT;
 use crate::networks::requests::wait_until_served;
 use crate::tasks::controller::StepError;
 
 /// Time for which the ports are silent after the stop signal, within which a server without a
 /// graceful shutdown exits, and before the kill, within which its last requests finish.
 const EXIT_MARGIN: Duration = Duration::from_secs(2);
+/// Time for which a replaced task keeps serving if the quorum is lost before its removal from load
+/// balancing is confirmed. It must stay well below the minute that the orchestrator allows beyond
+/// the grace period before it starts the replacement anyway.
+const MAX_DRAIN_WITHOUT_LEADER: Duration = Duration::from_secs(30);
 
 impl ContainerController {
     /// Waits until no new connections arrive and the earlier requests are served, and then stops
@@ -30,7 +35,7 @@ impl ContainerController {
         let node = &self.node;
         let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
         let task = Task { networks, ..self.task.clone() };
-        let drain = node.drain.wait(&task, grace).await;
+        let drain = node.drain.wait(&task, self.drain_limit(), grace).await;
         self.connections().wait_until_quiet().await;
 
         // An outdated node can return at any moment, and the server's exit would reset a connection
@@ -59,6 +64,21 @@ impl ContainerController {
         tokio::select! {
             result = &mut stopping => result,
             () = self.reopen_during(grace) => stopping.await,
+        }
+    }
+
+    /// Returns how long the stop may wait for a leader. A stop that the node itself has started
+    /// cannot wait long, and neither can a singleton, which is killed when its lease expires.
+    fn drain_limit(&self) -> Duration {
+        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
+        let assigned = assignments.tasks.get(self.task.id());
+        let is_stopped_by_managers = assigned.is_some_and(|task| !task.should_run());
+        let is_singleton = self.task.spec.as_ref().is_some_and(|spec| spec.singleton);
+
+        if is_stopped_by_managers && !is_singleton {
+            MAX_DRAIN_WITHOUT_LEADER
+        } else {
+            DRAIN_TIMEOUT
         }
     }
 
