@@ -24,12 +24,16 @@ const RUSTFLAGS: [&str; 6] = [
     "-Cllvm-args=-sanitizer-coverage-trace-compares",
 ];
 /// Large packages in which the targets spend little or no time.
-const UNOPTIMIZED_PACKAGES: [&str; 8] = [
+const UNOPTIMIZED_PACKAGES: [&str; 12] = [
     "swarm-builder",
+    "swarm-ca",
     "swarm-client",
     "swarm-ctl",
     "swarm-docker-api",
+    "swarm-docker-source",
+    "swarm-lab",
     "swarm-overlay-net",
+    "swarm-sandbox",
     "swarm-standalone",
     "swarm-tui",
     "swarm-web-ui",
@@ -127,7 +131,7 @@ fn build(targets: &[String]) -> Result<PathBuf> {
     command.args(["--target", &platform, "--target-dir"]).arg(&target_dir);
     command.env("RUSTFLAGS", RUSTFLAGS.join(" ")).env("CARGO_INCREMENTAL", "0");
 
-    // The development profile keeps overflow checks and debug assertions.
+    // The development profile keeps overflow checks.
     command.args(["--config=profile.dev.opt-level=1", "--config=profile.dev.lto='off'"]);
     for package in UNOPTIMIZED_PACKAGES {
         command.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
