@@ -13,7 +13,10 @@ pub fn root() -> PathBuf {
     // Cargo sets this variable for `cargo run`. If the binary is run directly, assume that the
     // current directory is the root.
     let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    manifest_dir.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
+    match manifest_dir.as_deref().and_then(Path::parent) {
+        Some(root) => root.to_owned(),
+        None => std::env::current_dir().unwrap_or_else(|_| ".".into()),
+    }
 }
 
 /// The package and the binary of the demo application.
