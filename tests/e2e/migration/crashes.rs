@@ -49,6 +49,10 @@ fn restart_dockerd(hosts: &Hosts, host: &str) {
 
 fn move_and_return(crash: fn(&Hosts)) {
     let hosts = Hosts::start(ImageStore::Classic, &[]);
+    // SwarmKit keeps a node down if its old session expires while it registers again. By default,
+    // a session expires in about the time that a restart of dockerd takes.
+    hosts.run("docker swarm update --dispatcher-heartbeat 1m").ok();
+
     let database = Database::deploy(&hosts);
     hosts.form_cluster("manager");
 

@@ -274,6 +274,7 @@ impl Hosts {
     fn print_state(&self) {
         let script = "set +e
             timeout 10 swarmctl migrate status
+            timeout 10 docker node ls
             for cli in docker swarmctl; do
                 timeout 10 $cli service ps --no-trunc $(timeout 10 $cli service ls -q)
             done";
@@ -283,7 +284,8 @@ impl Hosts {
         for host in HOSTS {
             let log = fs::read_to_string(self.docker_dir(host).join("dockerd.log"));
             let log = log.unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
+            let lines: Vec<&str> =
+                log.lines().filter(|line| !line.contains("docker-init")).collect();
             let tail = &lines[lines.len().saturating_sub(LOG_TAIL_LINES)..];
             eprintln!("--- dockerd of {host} ---\n{}", tail.join("\n"));
         }

@@ -174,7 +174,8 @@ pub(crate) fn paused_node(source: &Source, service: &MigratedService) -> Option<
 
 fn unavailable_node(node: &str, service: &MigratedService) -> Incomplete {
     Incomplete::Rejected(format!(
-        "{} needs Docker's node {node}, which is down, paused or drained: make it active",
+        "{} needs Docker's node {node}, which is down, paused or drained: make it active, or \
+         restart Docker there if it stays down",
         service.name
     ))
 }
