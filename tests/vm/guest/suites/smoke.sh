@@ -1,5 +1,6 @@
 # Short test for `cargo xtask verify`: the installed binaries start, and a task runs with its limits
-# and device rules and survives a daemon restart.
+# and device rules and survives a daemon restart. Another has ID-mapped mounts, for which this kernel
+# supports fewer filesystems than newer ones.
 
 start_daemon $UNIT
 init_cluster
@@ -16,6 +17,12 @@ if [ "$(uname -m)" != aarch64 ]; then
         file_equals "swarmd-default (enforce)" "/proc/$pid/attr/current"
 fi
 check_restart web $UNIT
-check "the service is removed" swarmctl service rm web
+
+create_service mapped --userns private --stop-signal KILL \
+    --mount type=image,src=busybox,dst=/image --mount type=volume,dst=/data busybox \
+    sh -c 'echo owners $(stat -c %u /image/bin /data); exec sleep 1000'
+check "mounts keep their owners in a user namespace" within 90 has_logged mapped "owners 0 0"
+
+check "the services are removed" swarmctl service rm web mapped
 check "no cgroup remains" within 60 has_no_child_cgroups $CGROUPS/swarmd/docker
 leave_cluster

@@ -72,7 +72,8 @@ impl UserNamespace {
     /// Verifies that the filesystems of all bind mounts and volumes support ID mapping, and that
     /// the owners of their top directories are mapped.
     fn check_mounts(&self, plan: &Plan, map: &IdMap) -> Result<(), UsernsError> {
-        for mount in &plan.mounts {
+        // The layers of a mounted image are mapped together with the root filesystem.
+        for mount in plan.mounts.iter().filter(|mount| mount.image().is_none()) {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
             let Some(namespace) = self.idmap_fd(source) else { continue };
             // A missing source is reported when it is mounted.

@@ -44,7 +44,7 @@ pub fn mount(
             .with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
 
-    mount_images(plan, run_dir)?;
+    mount_images(plan, run_dir, userns)?;
     if plan.layers.is_empty() {
         bind_upper_dir(&upper, &target)?;
         return Ok(target);
@@ -56,7 +56,7 @@ pub fn mount(
     set_root_metadata(plan, &upper)?;
 
     let layers = match userns {
-        Some(userns) => map_layers(&plan.layers, run_dir, userns)?,
+        Some(userns) => map_layers(&plan.layers, &run_dir.join("layers"), userns)?,
         None => plan.layers.clone(),
     };
     let options =
@@ -68,7 +68,11 @@ pub fn mount(
 
 /// Mounts the images of image mounts on their sources. An overlay without an upper directory is
 /// read-only.
-fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
+fn mount_images(
+    plan: &Plan,
+    run_dir: &Path,
+    userns: Option<&UserNamespace>,
+) -> Result<(), RootfsError> {
     for mount in &plan.mounts {
         let (PlanMount::Bind { source, .. }, Some(image)) = (mount, mount.image()) else {
             continue;
@@ -80,8 +84,12 @@ fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
             continue;
         }
 
+        let mut layers = match userns {
+            Some(userns) => map_layers(&image.layers, &source.with_extension("layers"), userns)?,
+            None => image.layers.clone(),
+        };
+
         // An overlay without an upper directory requires at least two layers.
-        let mut layers = image.layers.clone();
         if layers.len() == 1 {
             let empty = run_dir.join("empty");
             fs::create_dir_all(&empty).with_context(operation)?;
@@ -155,21 +163,20 @@ fn escape_path(path: &Path) -> Result<String, RootfsError> {
     Ok(out)
 }
 
-/// Creates an ID-mapped mount of the layers' parent directory, through which the overlay of a user
-/// namespace must read them. Returns their paths in that mount.
+/// Creates an ID-mapped mount of the layers' parent directory at `target`, through which the overlay
+/// of a user namespace must read them. Returns their paths in that mount.
 fn map_layers(
     layers: &[PathBuf],
-    run_dir: &Path,
+    target: &Path,
     userns: &UserNamespace,
 ) -> Result<Vec<PathBuf>, RootfsError> {
     let parent = common_parent(layers).ok_or(RootfsError::NoCommonParent)?;
-    let target = run_dir.join("layers");
-    fs::create_dir_all(&target)
+    fs::create_dir_all(target)
         .and_then(|()| {
             let userns_fd = userns.idmap_fd(parent);
             let attributes =
                 Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
-            DetachedMount::open_single(parent, attributes)?.attach(fs::File::open(&target)?.as_fd())
+            DetachedMount::open_single(parent, attributes)?.attach(fs::File::open(target)?.as_fd())
         })
         .with_context(|| format!("failed to create ID-mapped mount of {}", parent.display()))?;
 

@@ -92,7 +92,6 @@ impl AttachedMounts {
     /// Mounting the parent can cover a symlink in the parent's target path, so resolving that path
     /// again may lead to a different place. An image could use this to move masks and read-only
     /// mounts away from the files that they protect.
-    /// protect.
     fn rebase(&mut self, target: &Path) -> PathBuf {
         while let Some(parent) = self.parents.last() {
             if let Ok(relative) = target.strip_prefix(&parent.requested) {
@@ -189,6 +188,9 @@ impl Mount {
                 source, read_only, propagation, recursive, flags, options, ..
             } => {
                 let description = describe_source(source)?;
+
+                // The layers of an image are already ID-mapped. Most kernels cannot map an overlay.
+                let userns = userns.filter(|_| options.image.is_none());
 
                 // A read-only mount covers the whole tree, unless its submounts stay writable.
                 let top_read_only = *read_only && options.writable_submounts;
