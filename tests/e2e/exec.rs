@@ -79,6 +79,33 @@ fn interactive_exec_reaches_task_on_remote_node() {
 
 #[test]
 #[ignore = "needs root"]
+fn name_takes_precedence_over_an_abbreviated_id() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let swarmctl = |args: &str| cluster.shell("m1", &format!("swarmctl {args}"));
+    let id = swarmctl("run -d --hostname unrelated busybox sleep 1000").ok();
+    assert_eq!(swarmctl(&format!("exec {} hostname", &id[..4])).ok(), "unrelated");
+
+    let service = &id[..5];
+    cluster.create_idle(service, "--hostname task --constraint node.hostname==w1");
+    cluster.wait_running("m1", service, 1);
+    assert_eq!(swarmctl(&format!("exec {service} hostname")).ok(), "task");
+    let error = swarmctl(&format!("rm -f --node m1 {service}")).failure();
+    assert!(error.contains("omit --node"), "{error}");
+
+    let task_id = swarmctl(&format!("service ps -q {service}")).ok();
+    for name in [&id[..6], &task_id[..6]] {
+        let run = format!("run -d --node w1 --name {name} --hostname remote busybox sleep 1000");
+        let remote_id = swarmctl(&run).ok();
+        assert_eq!(swarmctl(&format!("exec {name} hostname")).ok(), "remote");
+
+        // In a large cluster, a name that does not exist would match some container.
+        let error = swarmctl(&format!("exec {} hostname", &remote_id[..8])).failure();
+        assert!(error.contains("no such container"), "{error}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn exec_forwards_streams_exit_code_and_user() {
     let cluster = cluster();
     let exec = |args: &[&str]| cluster.ctl("m1", &[&["exec"], args].concat());

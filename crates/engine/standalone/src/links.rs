@@ -202,10 +202,10 @@ pub(crate) fn link_records(
 
     let mut change = ZoneChange::default();
     for (target, alias) in endpoint.links.iter().chain(&settings.links) {
-        let member = members
-            .iter()
-            .find(|(member, _)| member.name == *target || member.id.starts_with(target.as_str()));
-        if let Some((_, target_endpoint)) = member {
+        // A name such as `db` can also be a prefix of another member's ID.
+        let by_name = members.iter().find(|(member, _)| member.name == *target);
+        let by_id = members.iter().find(|(member, _)| member.id.starts_with(target.as_str()));
+        if let Some((_, target_endpoint)) = by_name.or(by_id) {
             let addresses = target_endpoint.addresses(network);
             change.names.push((swarm_dns::normalize_name(alias), Some(addresses)));
         }

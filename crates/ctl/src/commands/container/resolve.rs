@@ -1,13 +1,15 @@
 //! Resolves a container reference by searching the local node, the cluster's tasks and then the
-//! other nodes.
+//! other nodes. A name anywhere in the cluster takes precedence over an abbreviated ID.
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
 use hyper::StatusCode;
 use swarm_api::TASK_LABEL;
+use swarm_api::id::SHORT_ID_LEN;
+use swarm_api::object::Stored;
 use swarm_client::CallError;
 use swarm_client::engine::{Document, Engine, EngineError, api_path};
 use swarm_docker_types::container::{ContainerInspect, ContainerSummary};
@@ -18,6 +20,8 @@ use tonic::Code;
 use crate::client::{Client, call};
 use crate::error::has_status;
 
+/// Label of a task's container with the ID of its service.
+const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
 /// Timeout for querying a node. Unresponsive nodes are skipped, and listed in the error if the
@@ -75,6 +79,18 @@ impl ResolvedContainer {
     pub fn is_running(&self) -> bool {
         self.inspect.state.running
     }
+
+    /// Returns whether `reference` may have matched an ID by accident, as `db` does for one
+    /// container in 256.
+    fn matches_abbreviated_id(&self, reference: &str) -> bool {
+        if reference.len() >= SHORT_ID_LEN || reference == self.name() {
+            return false;
+        }
+
+        let labels = &self.inspect.config.labels;
+        let ids = [Some(&self.id), labels.get(TASK_LABEL), labels.get(SERVICE_LABEL)];
+        ids.into_iter().flatten().any(|id| id.starts_with(reference))
+    }
 }
 
 impl NodeFlag {
@@ -85,6 +101,27 @@ impl NodeFlag {
 
     /// Resolves a container name or ID, a task name (`web.1`) or a single-task service.
     pub async fn find_container(
+        &self,
+        client: &Client,
+        reference: &str,
+    ) -> Result<ResolvedContainer> {
+        let container = self.find_first_match(client, reference).await?;
+        if !container.matches_abbreviated_id(reference) {
+            return Ok(container);
+        }
+
+        match find_by_name(client, reference).await? {
+            None => Ok(container),
+            Some(named) if self.node.is_none() => Ok(named),
+            Some(named) => bail!(
+                "{reference} is both a name of {} and a prefix of the ID of {}: omit --node, or use a longer ID",
+                named.name(),
+                container.name()
+            ),
+        }
+    }
+
+    async fn find_first_match(
         &self,
         client: &Client,
         reference: &str,
@@ -105,6 +142,31 @@ async fn inspect_container(engine: Engine, reference: &str) -> Result<ResolvedCo
     Ok(ResolvedContainer { engine, id, inspect })
 }
 
+/// Returns the container of the service `name`, or the container with that name on a reachable node.
+async fn find_by_name(client: &Client, name: &str) -> Result<Option<ResolvedContainer>> {
+    match client.get_service(name).await {
+        Ok(service) if service.name() == name => {
+            let not_found = anyhow::anyhow!("no such container: {name}");
+            return search_cluster(client, name, &not_found).await.map(Some);
+        }
+        // The name is a prefix of the ID of one service, of none, or of several.
+        Ok(_) => {}
+        Err(CallError::Rejected(status))
+            if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {}
+        Err(CallError::NotManager(_)) => {
+            let Some(id) = find_local_task(client, name).await? else { return Ok(None) };
+            return inspect_container(Engine::new(client, None), &id).await.map(Some);
+        }
+        Err(error) => {
+            return Err(client.convert_error(error)).with_context(|| {
+                format!("failed to check whether {name} is a name: use a task name or a full ID")
+            });
+        }
+    }
+
+    Ok(search_all_nodes(client, name).await?.container)
+}
+
 /// Searches the cluster for a container. `not_found` is the error from the local lookup.
 async fn search_cluster(
     client: &Client,
@@ -123,7 +185,7 @@ async fn search_cluster(
     };
 
     if status.code() == Code::NotFound {
-        return search_all_nodes(client, reference).await;
+        return search_all_nodes(client, reference).await?.require(reference);
     }
 
     let CallError::NotManager(info) = client.classify_error(status.clone()).await else {
@@ -164,8 +226,30 @@ fn is_task_named(container: &ContainerSummary, reference: &str) -> bool {
     is_name_prefix || container.labels.get(TASK_LABEL).is_some_and(|id| id == reference)
 }
 
-/// Looks up a standalone container on all nodes.
-async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedContainer> {
+/// The result of [`search_all_nodes`].
+struct Search {
+    container: Option<ResolvedContainer>,
+    /// Sorted hostnames of the nodes that did not respond.
+    unreachable: Vec<String>,
+}
+
+impl Search {
+    fn require(self, reference: &str) -> Result<ResolvedContainer> {
+        if let Some(container) = self.container {
+            return Ok(container);
+        }
+
+        let message = format!("no such container, task or service: {reference}");
+        if self.unreachable.is_empty() {
+            return Err(EngineError::not_found(message).into());
+        }
+        // Do not report "not found": the container may exist on an unreachable node.
+        bail!("{message} (unreachable nodes: {})", self.unreachable.join(", "))
+    }
+}
+
+/// Looks up a standalone container on all nodes, by its name or at least its short ID.
+async fn search_all_nodes(client: &Client, reference: &str) -> Result<Search> {
     let nodes = call!(client, list_nodes, ListNodesRequest::default())?.nodes;
     let lookups = nodes.iter().filter(|node| node.is_ready()).map(|node| async move {
         let lookup = inspect_container(Engine::new(client, Some(&node.id)), reference);
@@ -178,30 +262,25 @@ async fn search_all_nodes(client: &Client, reference: &str) -> Result<ResolvedCo
         nodes.iter().filter(|node| !node.is_ready()).map(|node| node.hostname()).collect();
     while let Some((host, result)) = results.next().await {
         match result {
+            Ok(Ok(container)) if container.matches_abbreviated_id(reference) => {}
             Ok(Ok(container)) => matches.push((host, container)),
             Ok(Err(error)) if has_status(&error, StatusCode::NOT_FOUND) => {}
             _ => unreachable.push(host),
         }
     }
 
-    unreachable.sort_unstable();
-    match matches.len() {
-        1 => Ok(matches.remove(0).1),
-        0 => {
-            let message = format!("no such container, task or service: {reference}");
-            if unreachable.is_empty() {
-                return Err(EngineError::not_found(message).into());
-            }
-            // Do not report "not found": the container may exist on an unreachable node.
-            bail!("{message} (unreachable nodes: {})", unreachable.join(", "))
-        }
-        _ => {
-            let mut hosts: Vec<&str> = matches.iter().map(|(host, _)| *host).collect();
-            hosts.sort_unstable();
-            bail!(
-                "container {reference} exists on multiple nodes; select one with --node: {}",
-                hosts.join(", ")
-            )
-        }
+    if matches.len() > 1 {
+        let mut hosts: Vec<&str> = matches.iter().map(|(host, _)| *host).collect();
+        hosts.sort_unstable();
+        bail!(
+            "container {reference} exists on multiple nodes; select one with --node: {}",
+            hosts.join(", ")
+        );
     }
+
+    unreachable.sort_unstable();
+    Ok(Search {
+        container: matches.pop().map(|(_, container)| container),
+        unreachable: unreachable.into_iter().map(str::to_owned).collect(),
+    })
 }

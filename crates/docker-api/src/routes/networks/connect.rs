@@ -163,11 +163,7 @@ fn resolve_network(reference: &str, network: Result<Network>) -> Result<String> 
 /// may name a task on another node.
 fn resolve_task_reference(api: &Api, container: &str) -> Result<String> {
     let container = container.strip_prefix('/').unwrap_or(container);
-    let local_container = api
-        .engine()
-        .list()
-        .into_iter()
-        .find(|state| state.name == container || state.id.starts_with(container));
+    let local_container = api.engine().inspect(container).ok();
     let task = local_container.and_then(|state| state.task_labels()?.get(TASK_LABEL).cloned());
     Ok(task.unwrap_or_else(|| container.to_owned()))
 }
