@@ -89,8 +89,6 @@ fn name_takes_precedence_over_an_abbreviated_id() {
     cluster.create_idle(service, "--hostname task --constraint node.hostname==w1");
     cluster.wait_running("m1", service, 1);
     assert_eq!(swarmctl(&format!("exec {service} hostname")).ok(), "task");
-    let error = swarmctl(&format!("rm -f --node m1 {service}")).failure();
-    assert!(error.contains("omit --node"), "{error}");
 
     let task_id = swarmctl(&format!("service ps -q {service}")).ok();
     for name in [&id[..6], &task_id[..6]] {
@@ -102,6 +100,19 @@ fn name_takes_precedence_over_an_abbreviated_id() {
         let error = swarmctl(&format!("exec {} hostname", &remote_id[..8])).failure();
         assert!(error.contains("no such container"), "{error}");
     }
+
+    let bridge_id = swarmctl("network create -d bridge unrelated").ok();
+    let overlay = &bridge_id[..4];
+    swarmctl(&format!("network create -d overlay --attachable --subnet 10.77.0.0/24 {overlay}"))
+        .ok();
+    for (network, is_overlay) in [(overlay, true), (&bridge_id[..5], false)] {
+        let addresses = swarmctl(&format!("run --rm --network {network} busybox ip address")).ok();
+        assert_eq!(addresses.contains("10.77.0."), is_overlay, "{addresses}");
+    }
+
+    cluster.lab().kill("w1").unwrap();
+    let error = swarmctl(&format!("rm -f {}", &id[..6])).failure();
+    assert!(error.contains("may also be a name (unreachable nodes: w1)"), "{error}");
 }
 
 #[test]

@@ -269,9 +269,14 @@ impl Containers {
         self.sandboxes().networks()
     }
 
-    /// Returns the local network with the specified name, ID or ID prefix.
+    /// Returns the local network with the specified name or full ID. An ID prefix does not match,
+    /// because it could be the name of a cluster network, such as `db`.
     pub fn network(&self, reference: &str) -> Result<Network> {
-        Ok(self.sandboxes().network(reference)?)
+        let network = self.sandboxes().network(reference)?;
+        if network.id != reference && network.name != reference {
+            return Err(SandboxError::NetworkNotFound(reference.to_owned()).into());
+        }
+        Ok(network)
     }
 
     /// Creates a local network.
@@ -286,7 +291,7 @@ impl Containers {
 
     /// Removes a local network. If it has active endpoints, the error lists the container names.
     pub async fn remove_network(&self, reference: &str) -> Result<Network> {
-        let network = self.network(reference)?;
+        let network = self.sandboxes().network(reference)?;
         let mut result = self.sandboxes().remove_network(&network.id).await;
         if let Err(SandboxError::NetworkInUse { containers, .. }) = &mut result {
             let members = self.allocated_endpoints(&network).into_iter();

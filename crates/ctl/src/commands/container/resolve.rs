@@ -1,9 +1,10 @@
 //! Resolves a container reference by searching the local node, the cluster's tasks and then the
-//! other nodes. A name anywhere in the cluster takes precedence over an abbreviated ID.
+//! other nodes. A name takes precedence over an abbreviated ID.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
 use hyper::StatusCode;
@@ -105,34 +106,21 @@ impl NodeFlag {
         client: &Client,
         reference: &str,
     ) -> Result<ResolvedContainer> {
-        let container = self.find_first_match(client, reference).await?;
+        let result = inspect_container(self.engine(client), reference).await;
+        if self.node.is_some() {
+            return result;
+        }
+
+        let container = match result {
+            Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {
+                search_cluster(client, reference, &error).await?
+            }
+            result => result?,
+        };
         if !container.matches_abbreviated_id(reference) {
             return Ok(container);
         }
-
-        match find_by_name(client, reference).await? {
-            None => Ok(container),
-            Some(named) if self.node.is_none() => Ok(named),
-            Some(named) => bail!(
-                "{reference} is both a name of {} and a prefix of the ID of {}: omit --node, or use a longer ID",
-                named.name(),
-                container.name()
-            ),
-        }
-    }
-
-    async fn find_first_match(
-        &self,
-        client: &Client,
-        reference: &str,
-    ) -> Result<ResolvedContainer> {
-        let engine = self.engine(client);
-        match inspect_container(engine, reference).await {
-            Err(error) if self.node.is_none() && has_status(&error, StatusCode::NOT_FOUND) => {
-                search_cluster(client, reference, &error).await
-            }
-            result => result,
-        }
+        Ok(find_by_name(client, reference).await?.unwrap_or(container))
     }
 }
 
@@ -142,11 +130,12 @@ async fn inspect_container(engine: Engine, reference: &str) -> Result<ResolvedCo
     Ok(ResolvedContainer { engine, id, inspect })
 }
 
-/// Returns the container of the service `name`, or the container with that name on a reachable node.
+/// Returns the container of the service `name`, or the container with that name on any node.
+/// A worker knows only its own tasks.
 async fn find_by_name(client: &Client, name: &str) -> Result<Option<ResolvedContainer>> {
     match client.get_service(name).await {
         Ok(service) if service.name() == name => {
-            let not_found = anyhow::anyhow!("no such container: {name}");
+            let not_found = anyhow!("no such container: {name}");
             return search_cluster(client, name, &not_found).await.map(Some);
         }
         // The name is a prefix of the ID of one service, of none, or of several.
@@ -157,14 +146,22 @@ async fn find_by_name(client: &Client, name: &str) -> Result<Option<ResolvedCont
             let Some(id) = find_local_task(client, name).await? else { return Ok(None) };
             return inspect_container(Engine::new(client, None), &id).await.map(Some);
         }
-        Err(error) => {
-            return Err(client.convert_error(error)).with_context(|| {
-                format!("failed to check whether {name} is a name: use a task name or a full ID")
-            });
-        }
+        Err(error) => return Err(unchecked_name(name, client.convert_error(error))),
     }
 
-    Ok(search_all_nodes(client, name).await?.container)
+    let search = search_all_nodes(client, name).await?;
+    if search.container.is_none() && !search.unreachable.is_empty() {
+        let nodes = search.unreachable.join(", ");
+        return Err(unchecked_name(name, format!("unreachable nodes: {nodes}")));
+    }
+    Ok(search.container)
+}
+
+fn unchecked_name(name: &str, cause: impl Display) -> anyhow::Error {
+    anyhow!(
+        "{name} matches an ID, but may also be a name ({cause}): use --node, a task name or \
+         at least {SHORT_ID_LEN} characters of the ID"
+    )
 }
 
 /// Searches the cluster for a container. `not_found` is the error from the local lookup.

@@ -24,6 +24,9 @@ use crate::query::Query;
 use crate::routes::images;
 use crate::version::Version;
 
+/// The length of the IDs that `network ls` prints. A name does not match one by accident.
+const SHORT_ID_LEN: usize = 12;
+
 /// First API version that accepts several entries in `EndpointsConfig`.
 const MULTIPLE_ENDPOINTS: Version = Version::new(1, 44);
 
@@ -189,9 +192,27 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
         return Ok(network.id);
     }
 
+    // These two cases need no manager, so they also work on a worker and without a quorum.
+    let assigned = (api.system_info().assignments)().networks;
+    if assigned.iter().any(|network| network.name() == reference) {
+        return Ok(reference);
+    }
+    let by_prefix = api.containers().sandboxes().network(&reference).ok();
+    if let Some(network) = &by_prefix
+        && reference.len() >= SHORT_ID_LEN
+    {
+        return Ok(network.id.clone());
+    }
+
     let request = GetNetworkRequest { network: reference.clone() };
     let existing =
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);
+
+    let is_cluster_name = existing.as_ref().is_some_and(|network| network.name() == reference);
+    if !is_cluster_name && let Some(network) = by_prefix {
+        return Ok(network.id);
+    }
+
     // If the network is still unknown when the container starts, the start fails.
     Ok(existing.map_or(reference, |network| network.name().to_owned()))
 }

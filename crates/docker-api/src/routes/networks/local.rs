@@ -31,7 +31,7 @@ pub fn all(api: &Api) -> Vec<Network> {
 
 /// Looks up a local network by name, ID or ID prefix.
 pub fn find(api: &Api, reference: &str) -> Option<Network> {
-    let existing = api.containers().network(reference).ok();
+    let existing = api.containers().sandboxes().network(reference).ok();
     let config = api.containers().sandboxes().network_config(reference).ok();
     let candidates = [
         existing.as_ref().map(to_api_network),
