@@ -67,6 +67,11 @@ impl SshHosts {
         Outcome::run(setup.arg(cgroup.expect("lab should set the parent cgroup"))).ok();
     }
 
+    /// Returns the IP address of a host.
+    pub fn address(&self, host: &str) -> String {
+        self.cluster.address(host)
+    }
+
     /// Returns a path in the directory of the client machine. Its SSH configuration is `config`.
     pub fn path(&self, name: &str) -> PathBuf {
         self.cluster.lab().dir().join("ssh").join(name)

@@ -6,7 +6,7 @@
 //! - [`requests`], [`images`], [`containers`], [`service`], [`stacks`]: the cases that run on both
 //!   systems.
 //! - [`cluster`], [`failover`], [`churn`]: cases for this project alone.
-//! - [`program`]: cases that are programs of other packages.
+//! - [`program`]: cases that are programs of other packages. [`releases`]: the input of one.
 //! - [`netns`], [`memory`]: processes of the machine.
 //! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]:
 //!   `docs/benchmarks.md`.
@@ -26,6 +26,7 @@ mod options;
 mod page;
 mod peer;
 mod program;
+mod releases;
 mod report;
 mod requests;
 mod service;

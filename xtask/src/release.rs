@@ -9,8 +9,10 @@
 //! - [`clients`]: `swarmctl` for macOS and Windows.
 //! - [`sbom`]: the software bill of materials.
 //! - [`site`]: the apt and dnf repositories.
+//! - [`next_version`]: binaries for tests of upgrades.
 
 pub mod clients;
+pub mod next_version;
 mod sbom;
 mod site;
 mod toolchain;

@@ -39,6 +39,14 @@ const CASES: &[Case] = &[
     own("cluster/failover", "The leader is killed: [ROUNDS]", failover::measure),
     own("cluster/churn", "Memory while services come and go: [CYCLES]", churn::measure),
     program(
+        "cluster/install",
+        "Installation over SSH and an upgrade, with packages: NODES",
+        Program::example(LAB_PACKAGE, "installation")
+            .with_input(Input::Releases)
+            .with_sizes(&["4"], &["10"])
+            .with_tools(&["fish", "ps", "ssh", "sshd", "sudo"]),
+    ),
+    program(
         "cluster/fleet",
         "Three managers with simulated nodes: AGENTS TASKS",
         Program::binary("swarm-fleet", "fleet-bench")

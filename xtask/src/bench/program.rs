@@ -4,12 +4,14 @@
 //! a lab in `SWARM_BIN_DIR`, and fails if it misses a target.
 
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
 use super::case::Settings;
+use super::releases;
 use super::report::{Metric, Report};
 use crate::{process, setup, workspace};
 
@@ -33,6 +35,8 @@ pub enum Input {
     DataDir,
     /// An archive of the demo's nginx image.
     NginxImage,
+    /// A directory with the output of [`releases::build`], and the demo's images in `images`.
+    Releases,
 }
 
 impl Program {
@@ -163,13 +167,23 @@ impl Input {
                 workspace::create_empty_dir(&parent)?;
                 Ok(parent.join("data"))
             }
-            Self::NginxImage => {
-                let images = workspace::metadata()?.target_dir.join("demo");
-                let mut script = Command::new("deploy/demo/images.sh");
-                script.current_dir(workspace::root()).arg(&images);
-                process::run(script.arg(settings.bin_dir.join("demo-web")))?;
-                Ok(images.join("nginx.tar"))
+            Self::NginxImage => Ok(build_demo_images(&settings.bin_dir)?.join("nginx.tar")),
+            Self::Releases => {
+                let dir = settings.work_dir.join("releases");
+                workspace::create_empty_dir(&dir)?;
+                releases::build(&settings.bin_dir, &dir)?;
+                symlink(build_demo_images(&settings.bin_dir)?, dir.join("images"))?;
+                Ok(dir)
             }
         }
     }
+}
+
+/// Builds the archives of the demo's images, and returns their directory.
+fn build_demo_images(bin_dir: &Path) -> Result<PathBuf> {
+    let images = workspace::metadata()?.target_dir.join("demo");
+    let mut script = Command::new("deploy/demo/images.sh");
+    script.current_dir(workspace::root()).arg(&images);
+    process::run(script.arg(bin_dir.join("demo-web")))?;
+    Ok(images)
 }

@@ -146,7 +146,7 @@ mod tests {
             "upgrade::qualification::failed_checks_change_nothing",
             "upgrade::qualification::node_that_crashes_or_has_no_traffic_reinstalls_the_old_version",
             "upgrade::qualification::rollback_continues_past_a_worker_that_rejects_it",
-            "upgrade::qualification::ten_nodes_upgrade_within_two_minutes",
+            "upgrade::qualification::ten_nodes_upgrade_without_disruption",
             "upgrade::qualification::upgrade_resumes_after_a_leader_change_and_a_power_failure",
             "upgrade::qualification::upgrade_rollback_upgrade_and_finalize_lose_no_request",
             "volumes::recipes::documented_recipes_restore_a_consistent_database",

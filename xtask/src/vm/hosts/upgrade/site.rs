@@ -2,15 +2,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::Result;
 
 use crate::architecture::Architecture;
 use crate::package::{KEYRING_FILE, KEYRING_PATH, keys};
+use crate::release::{self, next_version};
 use crate::vm::hosts::cluster::Cluster;
 use crate::vm::hosts::server::Server;
-use crate::{process, release};
 
 const URL: &str = "http://198.51.100.1";
 
@@ -27,13 +26,11 @@ pub struct Site {
 impl Site {
     /// Builds the releases with temporary keys, as `cargo xtask release` does.
     pub fn publish(cluster: &Cluster, new_bin_dir: &Path) -> Result<Self> {
-        let major = env!("CARGO_PKG_VERSION_MAJOR");
-        let next_minor = env!("CARGO_PKG_VERSION_MINOR").parse::<u32>()? + 1;
         let site = Self {
             root: cluster.network.directory.join("www"),
             old_version: env!("CARGO_PKG_VERSION").to_owned(),
-            new_version: format!("{major}.{next_minor}.0"),
-            crashing_version: format!("{major}.{next_minor}.1"),
+            new_version: next_version::number(0)?,
+            crashing_version: next_version::number(1)?,
         };
 
         let scratch = cluster.network.directory.join("release");
@@ -45,7 +42,7 @@ impl Site {
         site.add_release(&site.old_version, &bin_dir, &keys)?;
 
         let bin_dir = release::collect(Architecture::host()?, new_bin_dir, &swarmctl, &scratch)?;
-        site.stamp_new_version(&bin_dir)?;
+        next_version::stamp(&bin_dir)?;
         site.add_release(&site.new_version, &bin_dir, &keys)?;
 
         fs::remove_file(bin_dir.join("swarmd"))?;
@@ -84,16 +81,5 @@ impl Site {
             args.extend([flag.to_owned(), path.display().to_string()]);
         }
         release::run(&args)
-    }
-
-    /// Rewrites the stamp that `crates/api/src/version/stamp.rs` defines. The files are hard links
-    /// to the binaries under test, which sed replaces instead of modifying them.
-    fn stamp_new_version(&self, bin_dir: &Path) -> Result<()> {
-        let Self { old_version, new_version, .. } = self;
-        let script = format!("s/(swarm-version-stamp:){old_version:32}/\\1{new_version:32}/");
-
-        let mut sed = Command::new("sed");
-        sed.env("LC_ALL", "C").current_dir(bin_dir);
-        process::capture(sed.args(["-Ei", &script, "swarmd", "swarmctl"])).map(drop)
     }
 }
