@@ -3,17 +3,18 @@
 //! unit, value) for `cargo xtask bench cluster/install`.
 //!
 //! The arguments are a directory with the releases `old` and `new` and the demo's `images`, and the
-//! number of nodes.
+//! number of nodes. The daemons log to `/var/log/swarmd.log` on their hosts.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 
 use support::{SshHosts, eventually, fetch, under_route_load, workspace};
+use swarm_api::version::MinorVersion;
 
 const MANAGERS: u8 = 3;
 const ROUTE_HOST: &str = "demo.test";
-const REQUESTS_PER_SECOND: u32 = 20;
+const REQUESTS_PER_NODE_AND_SECOND: u32 = 20;
 const INSTALL_TARGET: Duration = Duration::from_secs(60);
 const UPGRADE_TARGET: Duration = Duration::from_secs(120);
 
@@ -69,19 +70,23 @@ fn upgrade(hosts: &SshHosts, nodes: u8) -> Duration {
     wait_until_serving(&addresses);
     let tasks = hosts.ctl("stack ps -q demo").ok();
 
-    let (load, outcome) = under_route_load(&addresses, ROUTE_HOST, REQUESTS_PER_SECOND, || {
-        hosts.ctl("cluster upgrade --current input/old input/new")
+    let rate = REQUESTS_PER_NODE_AND_SECOND * u32::from(nodes);
+    let (load, (outcome, elapsed)) = under_route_load(&addresses, ROUTE_HOST, rate, || {
+        let start = Instant::now();
+        let outcome = hosts.ctl("cluster upgrade --current input/old input/new");
+        (outcome, start.elapsed())
     });
     outcome.ok();
-    print_time(&format!("upgrade of {nodes} nodes"), load.elapsed);
+    print_time(&format!("upgrade of {nodes} nodes"), elapsed);
     println!("requests during the upgrade\t\t{}", load.total());
     println!("requests lost by the upgrade\t\t{}", load.failed.len());
 
     assert!(load.failed.is_empty(), "{:#?}", load.failed);
     assert_eq!(hosts.ctl("stack ps -q demo").ok(), tasks);
-    // This fails unless every node runs the new version.
-    hosts.ctl("cluster upgrade finalize").ok();
-    load.elapsed
+
+    let expected = format!("The cluster version is {}.", MinorVersion::of_binary().next());
+    assert_eq!(hosts.ctl("cluster upgrade finalize").ok(), expected);
+    elapsed
 }
 
 /// Returns the addresses of the first `count` hosts.
