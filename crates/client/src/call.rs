@@ -31,6 +31,9 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// Default timeout for one attempt. A manager without quorum can block a read.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time after which a daemon that does not describe itself is considered hung. Its Unix socket
+/// still accepts connections then, so nothing else would end the call.
+const INFO_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Control API client that attaches one request ID to all requests.
 pub type Control = ControlClient<InterceptedService<Transport, RequestIdInterceptor>>;
@@ -130,14 +133,19 @@ impl Client {
             return CallError::Rejected(Status::permission_denied(reason));
         }
         if may_depend_on_role(&status) {
-            return CallError::new(status, self.info().await);
+            return CallError::new(status, self.node_info().await.ok());
         }
         CallError::Rejected(status)
     }
 
-    /// Returns the daemon's node information, or `None` if the request fails.
-    async fn info(&self) -> Option<InfoResponse> {
-        self.node().info(InfoRequest {}).await.ok().map(Response::into_inner)
+    /// Returns the daemon's node information. Fails with `DeadlineExceeded` if the daemon hangs.
+    pub async fn node_info(&self) -> Result<InfoResponse, Status> {
+        match timeout(INFO_TIMEOUT, self.node().info(InfoRequest {})).await {
+            Ok(result) => result.map(Response::into_inner),
+            Err(_) => Err(Status::deadline_exceeded(format!(
+                "no response within {INFO_TIMEOUT:?}: check the daemon's log, or restart it"
+            ))),
+        }
     }
 }
 
@@ -176,7 +184,7 @@ impl<'a> Retries<'a> {
         }
 
         self.is_indeterminate |= self.is_write && request_id::is_indeterminate(&status);
-        let error = CallError::new(status, self.client.info().await);
+        let error = CallError::new(status, self.client.node_info().await.ok());
         let outage = self.outage_start.elapsed();
 
         if matches!(error, CallError::NotManager(_)) || outage >= self.timeout() {
@@ -280,6 +288,21 @@ mod tests {
             let error = call_with_outage(client(), method, first, long).await.unwrap_err();
             assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
         }
+    }
+
+    #[cfg(unix)]
+    #[tokio::test(start_paused = true)]
+    async fn call_to_a_hung_daemon_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
+        let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        let client = Client::new(socket);
+
+        let request = swarm_rpc::GetServiceRequest::default();
+        let call = async { crate::call!(client, get_service, request) };
+        let error = timeout(INFO_TIMEOUT * 2, call).await.unwrap().unwrap_err();
+
+        assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
     }
 
     #[tokio::test(start_paused = true)]

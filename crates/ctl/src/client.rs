@@ -14,7 +14,7 @@ pub(crate) use swarm_client::call;
 use swarm_client::endpoint::Endpoint;
 use swarm_client::volume::REPOSITORY_TIMEOUT;
 use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
-use swarm_rpc::{InfoRequest, InfoResponse};
+use swarm_rpc::InfoResponse;
 use tonic::{Response, Status};
 
 use crate::client::target::DaemonTarget;
@@ -143,7 +143,7 @@ impl Client {
 
     /// Returns the daemon's version and its node and cluster information.
     pub async fn info(&self) -> Result<InfoResponse> {
-        let result = self.node().info(InfoRequest {}).await;
+        let result = self.node_info().await.map(Response::new);
         if result.is_err() {
             // If the daemon has exited, report that it is not running.
             Self::connect(&self.target).await?;

@@ -7,7 +7,7 @@ use swarm_api::{Node, NodeRole};
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
-use swarm_rpc::{CreateManifestListRequest, InfoRequest, ListNodesRequest, ManifestListEntry};
+use swarm_rpc::{CreateManifestListRequest, ListNodesRequest, ManifestListEntry};
 
 use super::request::ImageBuild;
 use crate::engine::Engine;
@@ -28,8 +28,7 @@ pub(super) async fn build(build: &ImageBuild<'_>) -> Result<String, ImageError> 
         ImageRef::parse(tag)?;
     }
 
-    let info = client.node().info(InfoRequest {}).await.map_err(CallError::Rejected)?;
-    let local_id = info.into_inner().node_id;
+    let local_id = client.node_info().await.map_err(CallError::Rejected)?.node_id;
     // If the nodes cannot be listed, as on a worker, build every platform on the connected node.
     let nodes = match call!(client, list_nodes, ListNodesRequest::default()) {
         Ok(response) => response.nodes,
