@@ -312,7 +312,7 @@ impl Network {
     }
 
     /// Deletes the conntrack entries that still wait for a first reply from an unreachable backend.
-    /// Otherwise every retransmitted SYN would follow the first one until the client gives up.
+    /// Otherwise each retransmission would follow the first packet until its entry expires.
     async fn delete_unanswered_flows(&self, unreachable: BTreeSet<Ipv4Addr>) -> Result<()> {
         if !unreachable.is_empty() {
             self.conntrack

@@ -19,8 +19,8 @@ use crate::assignment::Endpoints;
 
 /// Interval between checks. Each scans the conntrack table of the whole host.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Time allowed for delivery, which covers at least two retransmissions of a SYN. The entry of a
-/// client that has given up remains for minutes.
+/// Time allowed for delivery, which covers at least two retransmissions of a SYN. The entry of an
+/// established connection remains for minutes after its client has given up.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The former backends to which packets may be in flight.

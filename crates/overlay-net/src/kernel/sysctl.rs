@@ -122,6 +122,10 @@ pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
         // Idle connections expire after five days ([`crate::table::MAX_IDLE_SECS`]) unless the
         // service overrides the timeout.
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
+        // A retransmitted SYN follows the first one for as long as its entry lasts, by default two
+        // minutes. After that it selects another backend. A shorter time would reject the replies
+        // on a congested path, and end a drain before the second retransmission.
+        optional("netfilter/nf_conntrack_tcp_timeout_syn_sent", "4"),
     ];
 
     if ipv6 {

@@ -10,7 +10,7 @@ use crate::kernel::netns::NetNs;
 use crate::netfilter::conntrack::{ConntrackTable, Flow};
 use crate::table::{Balance, BalancePolicy, MAX_IDLE_SECS, NetworkTable};
 
-/// Maximum time to wait for an idle connection to expire.
+/// Maximum time to wait for a conntrack entry to expire.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn with_balance(backends: &[u8], balance: Balance) -> impl Fn(&mut NetworkTable) {
@@ -126,6 +126,34 @@ async fn only_unanswered_flows_leave_an_unreachable_backend() {
 
     assert_eq!(udp_round_trip(&unanswered).unwrap(), "12 10.0.1.10");
     assert_eq!(udp_round_trip(&answered).unwrap(), "11 10.0.1.10");
+}
+
+/// The daemon cannot help here. For example, the path to the backend works, but its node has not
+/// yet learned the route to a client that has returned from a partition.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn retransmitted_syn_leaves_a_silent_backend() {
+    let cluster = TestCluster::new(2).await;
+    let endpoints = [(0, 10), (1, 11), (1, 12)];
+    cluster.apply(1, &endpoints, |_| {}).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+
+    let _silent = cluster.create_container(1, 1, 11, vec![]).await;
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::All).await.unwrap();
+    serve_echo(&cluster.create_container(1, 1, 12, vec![]).await, 80).await;
+
+    // A service with an idle timeout has its own set of conntrack timeouts.
+    for idle_timeout_secs in [None, Some(600)] {
+        let balance = Balance { policy: BalancePolicy::RoundRobin, idle_timeout_secs };
+        cluster.apply(1, &endpoints, with_balance(&[11, 12], balance)).await;
+
+        // At least one of two connections selects the silent backend first.
+        for _ in 0..2 {
+            let to = (address(1, 5), 80).into();
+            let stream = client.run(move || TcpStream::connect_timeout(&to, TIMEOUT)).await;
+            echo_byte(&mut stream.unwrap().unwrap()).unwrap();
+        }
+    }
 }
 
 /// Counts the conntrack entries with source port `port` in the overlay network's namespace on
