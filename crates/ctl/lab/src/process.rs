@@ -13,12 +13,15 @@ use crate::mounts::is_pinned_namespace;
 /// Polling interval for [`wait_until`].
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The namespaces of a host, as named in `/proc/PID/ns`. The HTTP proxy keeps only the last one.
+const NAMESPACE_KINDS: [&str; 3] = ["mnt", "net", "uts"];
+
 /// Criteria that identify the processes in a lab.
 #[derive(Debug)]
 pub(crate) struct ProcessFilter {
     /// Path fragment shared by all of the lab's cgroups (`/swarm-lab/<lab>/`).
     cgroup: String,
-    /// Inodes of the lab's network and mount namespaces.
+    /// Inodes of the lab's namespaces.
     namespaces: HashSet<u64>,
 }
 
@@ -28,7 +31,7 @@ impl ProcessFilter {
     /// machine.
     pub(crate) fn new(cgroup: &str, pins: &[PathBuf]) -> Self {
         let own_inodes: HashSet<u64> =
-            ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
+            NAMESPACE_KINDS.iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
         let pinned =
             pins.iter().filter(|pin| is_pinned_namespace(pin)).filter_map(|pin| inode(pin));
 
@@ -39,8 +42,7 @@ impl ProcessFilter {
     }
 
     fn matches(&self, pid: i32) -> bool {
-        self.matches_namespace(pid, "mnt")
-            || self.matches_namespace(pid, "net")
+        NAMESPACE_KINDS.iter().any(|kind| self.matches_namespace(pid, kind))
             || self.matches_cgroup(pid)
     }
 

@@ -382,6 +382,22 @@ fn removes_corrupt_lab_and_reports_missing_lab() {
     assert!(matches!(fixture.labs.remove("wreck", &|_| ()), Err(LabError::NoSuchLab(_))));
 }
 
+/// The proxy of a daemon that was started over SSH is such a process.
+#[test]
+#[ignore = "needs root"]
+fn removal_kills_a_process_with_its_own_mounts_and_network() {
+    let fixture = fixture();
+    let lab = fixture.up("stray", 1, 0);
+    let script = "sleep 120 >/dev/null 2>&1 & echo $!";
+    let mut unshare = lab.command("m1", "unshare").unwrap();
+    let output = unshare.args(["--mount", "--net", "sh", "-c", script]).output().unwrap();
+    let pid = String::from_utf8(output.stdout).unwrap().trim().parse().unwrap();
+    assert!(is_alive(pid));
+
+    fixture.labs.remove("stray", &|_| ()).unwrap();
+    assert!(!is_alive(pid));
+}
+
 #[test]
 #[ignore = "needs root"]
 fn startup_failure_includes_log_tail() {
