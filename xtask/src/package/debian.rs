@@ -37,8 +37,12 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
 
     let package = output.join(format!("swarmd_{}_{architecture}.deb", options.version));
     let mut dpkg = Command::new("dpkg-deb");
-    // Every dpkg supports gzip. At level 0, the archive is not compressed.
-    dpkg.args(["--build", "--root-owner-group", "-Zgzip", &format!("-z{}", options.compression)]);
+    dpkg.args(["--build", "--root-owner-group"]);
+    // zstd unpacks several times faster than gzip. Debian 12 and Ubuntu 22.04 support it.
+    match options.compression {
+        0 => dpkg.arg("-Znone"),
+        level => dpkg.args(["-Zzstd", &format!("-z{level}")]),
+    };
     dpkg.args([&root, &package]);
     process::capture(&mut dpkg)?;
     Ok(package)

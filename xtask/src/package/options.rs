@@ -69,7 +69,7 @@ impl Format {
 pub struct Options {
     pub output: Option<PathBuf>,
     pub version: String,
-    /// The gzip level from 1 to 9, or 0 for uncompressed deb and rpm packages.
+    /// The compression level from 1 to 9, or 0 for uncompressed deb and rpm packages.
     pub compression: u8,
     /// The formats to build. If none was specified, the command chooses.
     pub formats: Vec<Format>,

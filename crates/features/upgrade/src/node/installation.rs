@@ -36,15 +36,11 @@ enum Method {
 impl Installation {
     /// Detects the installation to which `program`, the path of `swarmd`, belongs.
     pub fn detect(program: &Path) -> Result<Self, NodeError> {
-        let is_owner = |tool: &str, flag: &str| {
-            command::run(Command::new(tool).arg(flag).arg(program)).is_ok()
-        };
-
         let method = if let Some(method) = detect_archive(program) {
             method
-        } else if is_owner("dpkg-query", "--search") {
+        } else if is_in_deb(program) {
             Method::Deb
-        } else if is_owner("rpm", "-qf") {
+        } else if is_in_rpm(program) {
             Method::Rpm
         } else {
             return Err(NodeError::UnknownInstallation(program.to_owned()));
@@ -169,6 +165,16 @@ fn extract(archive: &Path, dir: &Path) -> Result<(), NodeError> {
     let mut tar = Command::new("tar");
     tar.args(["--strip-components=1", "-xf"]).arg(archive).arg("-C").arg(dir);
     command::run(&mut tar).map(drop)
+}
+
+fn is_in_deb(program: &Path) -> bool {
+    // `--search` would read the file lists of all installed packages.
+    let files = command::run(Command::new("dpkg-query").args(["--listfiles", DEB_PACKAGE]));
+    files.is_ok_and(|files| files.lines().any(|file| Path::new(file) == program))
+}
+
+fn is_in_rpm(program: &Path) -> bool {
+    command::run(Command::new("rpm").arg("-qf").arg(program)).is_ok()
 }
 
 fn detect_archive(program: &Path) -> Option<Method> {
