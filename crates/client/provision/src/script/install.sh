@@ -92,7 +92,8 @@ start_in_background() {
     started_pid=$(
         ulimit -n 1048576 2>/dev/null
         env -i PATH="$PATH" setsid -f sh -c 'echo $$; exec "$@" >>"$0" 2>&1' "$daemon_log" \
-            swarmd --default-docker-api-socket /run/docker.sock </dev/null 3>&- 4>&- 9>&-
+            "$(command -v swarmd)" --default-docker-api-socket /run/docker.sock \
+            </dev/null 3>&- 4>&- 9>&-
     ) || return
     deadline=$(($(date +%s) + 60))
     until is_running; do
