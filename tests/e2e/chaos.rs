@@ -5,9 +5,11 @@
 //! `cargo xtask chaos` runs the test at full scale; a normal test run uses a smaller one. [`load`]
 //! generates the requests.
 
+mod down_node;
 mod load;
 mod outdated_node;
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -57,7 +59,27 @@ fn faults_during_updates_preserve_requests_and_kernel_state() {
         partitions.len()
     );
     check_kernel_state(&cluster, &names);
-    assert!(report.failed.is_empty(), "{report}\n{:#?}", report.failed);
+    if let Some(period) = &report.first_failure {
+        panic!("{}\n{report}\n{:#?}", logs_during(&cluster, period), report.failed);
+    }
+}
+
+/// Merges what the daemons logged during and shortly before `period`. The ends of their logs, which
+/// every failure prints, can be minutes later.
+fn logs_during(cluster: &Cluster, period: &Range<Instant>) -> String {
+    let start = log_time(period.start - FAULT_INTERVAL).to_string();
+    let end = log_time(period.end).to_string();
+
+    let mut lines = Vec::new();
+    for node in NODES {
+        let log = std::fs::read_to_string(cluster.lab().log_path(node).unwrap()).unwrap();
+        // Each line starts with its time, so text order is time order.
+        for line in log.lines().filter(|line| (start.as_str()..end.as_str()).contains(line)) {
+            lines.push(format!("{line} ({node})"));
+        }
+    }
+    lines.sort();
+    lines.join("\n")
 }
 
 /// Creates the services. Each has tasks on at least two nodes and serves its own name.

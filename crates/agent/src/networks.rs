@@ -485,7 +485,9 @@ impl Networks {
             self.report_port_handovers(assignments);
         }
         self.configure_floating_addresses(assignments);
-        self.shared.vxlan_targets.send_replace(vxlan_paths::targets(last_applied.tables.values()));
+        self.shared
+            .vxlan_targets
+            .send_replace(vxlan_paths::targets(assignments, last_applied.tables.values()));
 
         last_applied.baseline = is_complete.then(|| (assignments.clone(), applied_all_at));
         last_applied.completed = if is_complete {
@@ -551,6 +553,7 @@ impl Networks {
             last_applied.down_nodes.keep_routes(&mut table, previous, assignments, unreachable);
         }
         last_applied.down_nodes.remove_lost_backends(&mut table, unreachable);
+        last_applied.down_nodes.remove_lost_routes(&mut table, assignments, unreachable);
         paths::avoid_unreachable(&mut table, unreachable);
 
         // Keys are lost in a reboot. Until the managers send the secret for new ones, a cached

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant, SystemTime};
@@ -71,6 +72,8 @@ pub struct Report {
     /// Number of failures explained by a partition.
     partition_failures: usize,
     pub failed: Vec<String>,
+    /// The start and the end of the first request in `failed`.
+    pub first_failure: Option<Range<Instant>>,
 }
 
 impl Load {
@@ -106,12 +109,14 @@ impl Load {
     pub fn report(&self, partitions: &[Partition]) -> Report {
         let requests = self.requests.lock();
         let (mut partition_failures, mut failed) = (0, Vec::new());
+        let mut first_failure = None;
         for request in requests.iter() {
             match &request.outcome {
                 Err(_) if partitions.iter().any(|c| request.is_explained_by(c)) => {
                     partition_failures += 1
                 }
                 Err(failure) => {
+                    first_failure.get_or_insert(request.started_at..request.finished_at);
                     let time = log_time(request.started_at);
                     let elapsed = request.finished_at - request.started_at;
                     let (node, service) = (&request.node, &request.service);
@@ -131,6 +136,7 @@ impl Load {
             slowest: elapsed.max().unwrap_or_default(),
             partition_failures,
             failed,
+            first_failure,
         }
     }
 }

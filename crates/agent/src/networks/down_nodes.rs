@@ -2,8 +2,11 @@
 //!
 //! The tasks of a node whose daemon hangs, or that cannot reach the managers, still work:
 //!
-//! - They keep their routes for [`GRACE_PERIOD`], so that their requests can finish. Removing a route
-//!   then resets the remaining connections, and their clients find other tasks.
+//! - Those that are being replaced keep their routes for [`GRACE_PERIOD`], so that their requests can
+//!   finish. Removing a route then resets the remaining connections, and their clients find other
+//!   tasks.
+//! - The others, such as global tasks, have routes whenever packets reach their node. They need them
+//!   for the replies to their own requests, and after a partition must not wait for the managers.
 //! - If a service has no others, the managers list its task as ready: the *last resort*. It keeps its
 //!   route, and gets new connections for as long as packets reach its node.
 
@@ -65,7 +68,7 @@ impl DownNodes {
             }
 
             // A replacement can have the same static address.
-            let taken = addresses_on_other_nodes(assignments, &table.id, &peer.id);
+            let taken = task_addresses(assignments, &table.id, |task| task.node_id != peer.id);
             for endpoint in &previous.endpoints {
                 if endpoint.node_address == peer.node_address && !taken.contains(&endpoint.address)
                 {
@@ -80,8 +83,7 @@ impl DownNodes {
     /// Removes the backends on nodes that are both down and `unreachable`, even the last one, so that
     /// new connections fail instead of timing out.
     pub fn remove_lost_backends(&self, table: &mut NetworkTable, unreachable: &BTreeSet<String>) {
-        let is_lost = |id: &String| unreachable.contains(id) && self.0.contains_key(id);
-        for peer in table.peers.iter().filter(|peer| is_lost(&peer.id)) {
+        for peer in table.peers.iter().filter(|peer| self.is_lost(&peer.id, unreachable)) {
             let on_node = table.endpoints.iter().filter(|e| e.node_address == peer.node_address);
             let lost: BTreeSet<Ipv4Addr> = on_node.map(|endpoint| endpoint.address).collect();
 
@@ -89,6 +91,30 @@ impl DownNodes {
                 vip.backends.retain(|backend| !lost.contains(backend));
             }
         }
+    }
+
+    /// Removes the routes to nodes that are both down and `unreachable`, which resets their
+    /// connections. The clients of a last resort have no other task to find, so its route remains.
+    pub fn remove_lost_routes(
+        &self,
+        table: &mut NetworkTable,
+        assignments: &Assignments,
+        unreachable: &BTreeSet<String>,
+    ) {
+        let lost_peers = table.peers.iter().filter(|peer| self.is_lost(&peer.id, unreachable));
+        let lost: BTreeSet<Ipv4Addr> = lost_peers.map(|peer| peer.node_address).collect();
+        if lost.is_empty() {
+            return;
+        }
+
+        let ready = task_addresses(assignments, &table.id, |task| task.ready);
+        table.endpoints.retain(|endpoint| {
+            !lost.contains(&endpoint.node_address) || ready.contains(&endpoint.address)
+        });
+    }
+
+    fn is_lost(&self, node_id: &str, unreachable: &BTreeSet<String>) -> bool {
+        unreachable.contains(node_id) && self.0.contains_key(node_id)
     }
 }
 
@@ -119,15 +145,15 @@ pub(crate) fn without_last_resort(mut assignments: Arc<Assignments>) -> Arc<Assi
     assignments
 }
 
-fn addresses_on_other_nodes(
+fn task_addresses(
     assignments: &Assignments,
     network_id: &str,
-    node_id: &str,
+    is_selected: impl Fn(&Backend) -> bool,
 ) -> BTreeSet<Ipv4Addr> {
     let endpoints = assignments.endpoints_on(Id::new(network_id));
     let backends = endpoints.flat_map(|endpoint| &endpoint.backends);
-    let others = backends.filter(|backend| backend.node_id != node_id);
-    others.filter_map(|backend| backend.address.parse().ok()).collect()
+    let selected = backends.filter(|backend| is_selected(backend));
+    selected.filter_map(|backend| backend.address.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -156,6 +182,7 @@ mod tests {
         let unreachable = unreachable.iter().map(|id| (*id).to_owned()).collect();
 
         down.keep_routes(&mut table, &previous, assignments, &unreachable);
+        down.remove_lost_routes(&mut table, assignments, &unreachable);
         table.endpoints.iter().map(|endpoint| endpoint.address.to_string()).collect()
     }
 
@@ -179,6 +206,21 @@ mod tests {
         down.update(&fixture().0, end);
         down.update(&assignments, end);
         assert_eq!(down.next_deadline(), Some(end + GRACE_PERIOD), "a second failure");
+    }
+
+    #[test]
+    fn task_that_is_not_replaced_has_a_route_while_its_node_is_reachable() {
+        let (mut assignments, _) = fixture();
+        let mut down = DownNodes::default();
+        assert_eq!(routes(&down, &assignments, &["n2"]), ["10.0.1.6", "10.0.1.7"]);
+
+        assignments.peers = after_failure().peers;
+        let start = Instant::now();
+        down.update(&assignments, start);
+        down.update(&assignments, start + GRACE_PERIOD);
+
+        assert_eq!(routes(&down, &assignments, &[]), ["10.0.1.6", "10.0.1.7"]);
+        assert_eq!(routes(&down, &assignments, &["n2"]), ["10.0.1.6"], "only the last resort");
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn network_table(
         uplink: Default::default(),
         ingress: is_ingress,
         encrypted: spec.is_none_or(NetworkSpec::is_encrypted),
-        endpoints: remote_endpoints(assignments, &endpoints, local_id, &peers),
+        endpoints: remote_endpoints(&endpoints, local_id, &peers),
         static_ipv6: endpoints
             .iter()
             .flat_map(|endpoint| &endpoint.backends)
@@ -294,7 +294,6 @@ fn load_balancing_config(endpoint: &EndpointAssignment) -> Balance {
 
 /// Returns the addresses of tasks on other nodes, each with the node through which it is routed.
 fn remote_endpoints(
-    assignments: &Assignments,
     services: &[Cow<'_, EndpointAssignment>],
     local_id: &Id<Node>,
     nodes: &[Peer],
@@ -310,11 +309,7 @@ fn remote_endpoints(
 
     let mut endpoints = Vec::new();
     for backend in services.iter().flat_map(|service| &service.backends) {
-        // Omit endpoints on nodes that are down, so that clients reconnect to other backends. The
-        // managers mark one as ready only if there is no other.
-        let is_up = assignments.peers.get(backend.node_id()).is_some_and(|peer| peer.ready);
-        if (is_up || backend.ready)
-            && let Some(&node_address) = routes.get(backend.node_id())
+        if let Some(&node_address) = routes.get(backend.node_id())
             && let Ok(address) = backend.address.parse()
         {
             endpoints.push(RemoteEndpoint { address, node_address });
@@ -470,12 +465,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn routes_only_the_last_resort_on_down_nodes() {
+    fn routes_the_listed_tasks_of_down_nodes() {
         let (mut assignments, network) = fixture();
         Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).ready = false;
         let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         let remote: Vec<_> = table.endpoints.iter().map(|e| e.address.to_string()).collect();
-        assert_eq!(remote, ["10.0.1.6"]);
+        assert_eq!(remote, ["10.0.1.6", "10.0.1.7"]);
         assert_eq!(table.peers.len(), 1, "down node should remain a peer");
     }
 

@@ -1,7 +1,8 @@
 //! Finds the dead paths of unencrypted networks, which have no tunnel process to do that.
 //!
 //! While a network forwards packets, this node pings the peers that have tasks in it. Their kernels
-//! answer, so a peer whose daemon is down or busy stays reachable. An idle network sends nothing.
+//! answer, so a peer whose daemon is down or busy stays reachable. An idle network sends nothing,
+//! unless a peer is silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,6 +15,7 @@ use swarm_overlay_net::{NetworkTable, find_unreachable_from, forwarded_packets};
 use tokio::time::sleep;
 
 use super::Networks;
+use crate::assignment::Assignments;
 
 /// Pause between rounds. A silent peer is given up after another second, so traffic avoids it
 /// within two.
@@ -43,14 +45,19 @@ struct Round {
 }
 
 /// Returns the peers that have tasks in the unencrypted networks among `tables`.
-pub(super) fn targets<'a>(tables: impl Iterator<Item = &'a NetworkTable>) -> Targets {
+pub(super) fn targets<'a>(
+    assignments: &Assignments,
+    tables: impl Iterator<Item = &'a NetworkTable>,
+) -> Targets {
     let mut targets = Targets::new();
     for table in tables.filter(|table| !table.encrypted) {
-        let used: BTreeSet<Ipv4Addr> =
-            table.endpoints.iter().map(|endpoint| endpoint.node_address).collect();
+        // The table has no routes to a silent node that is down, but they must return with it.
+        let services = assignments.endpoints_on(Id::new(&table.id));
+        let tasks = services.flat_map(|service| &service.backends);
+        let used: BTreeSet<&String> = tasks.map(|task| &task.node_id).collect();
 
         let mut ids = BTreeMap::new();
-        for peer in table.peers.iter().filter(|peer| used.contains(&peer.node_address)) {
+        for peer in table.peers.iter().filter(|peer| used.contains(&peer.id)) {
             ids.insert(peer.node_address, peer.id.clone());
         }
         if !ids.is_empty() {

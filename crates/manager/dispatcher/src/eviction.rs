@@ -2,7 +2,7 @@
 //!
 //! The likely cause is then the leader or its network, and the tasks are still running. Replacing
 //! them would crowd them onto the few remaining nodes, and stop the originals when the fault ends.
-//! The nodes are still marked down, after a short grace period, so no traffic is routed to them.
+//! The nodes are still marked down, after a short grace period, so load balancers avoid them.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
