@@ -15,12 +15,13 @@ use crate::{book, tidy, vm};
 pub fn run() -> Result<()> {
     process::run(cargo().args(["fmt", "--check", "--all"]))
         .context("run cargo xtask fix to format the code")?;
-    tidy::run()?;
-    book::run()?;
 
     // The build includes the benchmarks, so that Clippy checks them too.
     let tests = TestRun::new(Compiler::Clippy, &[])?;
-    test::concurrently(|| Compiler::Clippy.build("--all-targets").map(drop), || install(&tests))?;
+    test::concurrently(
+        || Compiler::Clippy.build("--all-targets").map(drop),
+        || check_text().and_then(|()| install(&tests)),
+    )?;
 
     check_dependencies()?;
     tests.execute()?;
@@ -34,6 +35,12 @@ pub fn run() -> Result<()> {
 pub fn audit() -> Result<()> {
     DENY.install()?;
     process::run(DENY.command().args(["check", "advisories"]))
+}
+
+/// Runs the checks that need no build. They use only one CPU.
+fn check_text() -> Result<()> {
+    tidy::run()?;
+    book::run()
 }
 
 fn install(tests: &TestRun<'_>) -> Result<()> {
