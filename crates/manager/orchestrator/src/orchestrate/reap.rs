@@ -5,9 +5,10 @@ use swarm_api::id::{Id, IdBuf};
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
 
 use crate::pass::Pass;
+use crate::slot::restart_policy::attempts_in_window;
 use crate::slot::tasks_by_slot;
 
-/// Hard limit on retained tasks per slot, regardless of the cluster settings and restart policy.
+/// Hard limit on the recent tasks of a slot, and on its restart attempts, that are retained.
 const MAX_HISTORY: usize = 100;
 /// Additional tasks retained per slot during an update, for counting failures.
 const UPDATE_EXTRA_HISTORY: usize = 16;
@@ -49,13 +50,27 @@ pub(crate) fn reap_history(pass: &mut Pass<'_>, service: &Service) {
     for mut tasks in tasks_by_slot(pass, service.id()).into_values() {
         tasks.retain(|task| task.desired_state() < TaskState::Remove);
         let excess = tasks.len().saturating_sub(limit);
-        let terminated = tasks.into_iter().filter(|task| task.is_terminal() && !task.should_run());
-        to_delete.extend(terminated.take(excess).map(|task| task.id().to_owned()));
+        let attempts = counted_attempts(&tasks);
+
+        let terminated = tasks.iter().filter(|task| task.is_terminal() && !task.should_run());
+        for task in terminated.take(excess) {
+            if !attempts.contains(&task.id()) {
+                to_delete.push(task.id().to_owned());
+            }
+        }
     }
 
     for id in &to_delete {
         pass.remove_task(id);
     }
+}
+
+/// Returns the attempts that can decide whether the last of a slot's `tasks` is restarted. Tasks
+/// that ended in a reboot or a drain must not displace them.
+fn counted_attempts<'a>(tasks: &'a [&Task]) -> Vec<&'a Id<Task>> {
+    let attempts = tasks.last().and_then(|newest| attempts_in_window(newest, tasks));
+    let newest_first = attempts.unwrap_or_default().into_iter().rev();
+    newest_first.take(MAX_HISTORY - 1).map(Task::id).collect()
 }
 
 /// Returns the number of tasks to retain per slot. Restart attempts within a window are counted

@@ -29,6 +29,11 @@ fn restart_policy(task: &Task) -> RestartPolicy {
     task.spec.as_ref().and_then(|s| s.restart).unwrap_or_default()
 }
 
+/// Returns the period in which `max_attempts` applies, if both are set.
+fn restart_window(policy: &RestartPolicy) -> Option<Duration> {
+    policy.window.as_ref().map(to_std).filter(|window| !window.is_zero() && policy.max_attempts > 0)
+}
+
 /// Returns whether the task has exited successfully under a policy that expects it to.
 pub(crate) fn is_finished(task: &Task) -> bool {
     task.state() == TaskState::Complete && restart_policy(task).condition() != RestartCondition::Any
@@ -49,18 +54,28 @@ pub fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> bool {
         return true;
     }
 
-    let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
     // Without a window, all restarts count. With one, only the failures within it do.
-    let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
+    let count = match attempts_in_window(task, slot_tasks) {
+        Some(attempts) => attempts.len() as u64,
+        None => u64::from(task.restart_count),
+    };
+    count < policy.max_attempts
+}
 
-    let since = status_time(task) - window;
-    let attempts_in_window = slot_tasks.iter().map(Borrow::borrow).filter(|other: &&Task| {
+/// Returns the other tasks that have used an attempt in the window before the last status of
+/// `task`, or `None` if its policy has no window.
+pub(crate) fn attempts_in_window<'a, T: Borrow<Task>>(
+    task: &Task,
+    slot_tasks: &'a [T],
+) -> Option<Vec<&'a Task>> {
+    let since = status_time(task) - restart_window(&restart_policy(task))?;
+    let attempts = slot_tasks.iter().map(Borrow::borrow).filter(|other: &&Task| {
         other.id != task.id
             && other.spec_version == task.spec_version
             && uses_restart_attempt(other)
             && status_time(other) >= since
     });
-    (attempts_in_window.count() as u64) < policy.max_attempts
+    Some(attempts.collect())
 }
 
 /// Returns whether the slot needs no new task, because it has an active task or its last task must
@@ -137,8 +152,7 @@ fn base_delay(task: &Task) -> Duration {
 /// not apply before `max_attempts`. Otherwise, the growing delays would push the earlier attempts
 /// out of the window, and the limit would never be reached.
 fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
-    let has_window = policy.window.as_ref().is_some_and(|window| !to_std(window).is_zero());
-    let attempts = if has_window { policy.max_attempts } else { 0 };
+    let attempts = if restart_window(policy).is_some() { policy.max_attempts } else { 0 };
     u32::try_from(attempts).unwrap_or(u32::MAX).max(MIN_RESTARTS_BEFORE_BACKOFF)
 }
 

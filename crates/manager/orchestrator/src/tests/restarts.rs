@@ -103,18 +103,41 @@ fn exhausted_slot_restarts_only_after_update() {
     assert_eq!(world.running_count("web"), 1);
 }
 
+/// Reports that the service's task has ended in a reboot, and runs the passes.
+fn restart_node(world: &mut World) {
+    let task = world.active_tasks("web").remove(0);
+    world.report_state(&task.id, TaskState::Failed);
+    world.edit::<Task>(&task.id, |task| {
+        let status = task.status.get_or_insert_default();
+        status.set_termination_reason(swarm_api::TerminationReason::NodeRestarted);
+    });
+    world.run_passes();
+}
+
+#[test]
+fn node_restarts_do_not_displace_attempts_from_the_window() {
+    let policy = RestartPolicy { max_attempts: 2, window: seconds(3600), ..ON_FAILURE };
+    let mut world = world_with_one_replica(Some(policy));
+    for _ in 0..2 {
+        terminate_task(&mut world, TaskState::Failed);
+        world.advance_secs(30);
+        for _ in 0..3 {
+            restart_node(&mut world);
+            world.advance_secs(30);
+        }
+    }
+    assert_eq!(world.running_count("web"), 1);
+
+    terminate_task(&mut world, TaskState::Failed);
+    world.advance_secs(7200);
+    assert_eq!(world.active_tasks("web").len(), 0);
+}
+
 #[test]
 fn node_restart_does_not_count_as_attempt() {
     let mut world = world_with_one_replica(Some(RestartPolicy { max_attempts: 1, ..ON_FAILURE }));
     for restart in 1..=4 {
-        let task = world.active_tasks("web").remove(0);
-        world.report_state(&task.id, TaskState::Failed);
-        world.edit::<Task>(&task.id, |t| {
-            t.status
-                .get_or_insert_default()
-                .set_termination_reason(swarm_api::TerminationReason::NodeRestarted);
-        });
-        world.run_passes();
+        restart_node(&mut world);
         world.advance_secs(5);
         assert_eq!(world.running_count("web"), 1, "restart {restart}");
     }
