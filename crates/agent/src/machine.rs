@@ -137,10 +137,7 @@ impl LocalMachine {
         if session.as_deref() == Some(session_id)
             && let Some(seen) = self.seen_version()
         {
-            // All versions in a session are from one term.
-            version.index = version.index.max(seen.index);
-            version.heartbeat_index = version.heartbeat_index.max(seen.heartbeat_index);
-            version.term_checksum = version.term_checksum.or(seen.term_checksum);
+            version = version.merge(seen);
         }
 
         *session = Some(session_id.to_owned());

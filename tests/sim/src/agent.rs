@@ -80,6 +80,8 @@ pub struct Agent {
     certificate: NodeCertificate,
     machine: Machine,
     seen_version: Option<StateVersion>,
+    /// ID of the session that delivered `seen_version`.
+    version_session: Option<String>,
 }
 
 impl Agent {
@@ -93,6 +95,7 @@ impl Agent {
             certificate: NodeCertificate::default(),
             machine: Machine { boot_id: "original".into(), disk_stamp: 1 },
             seen_version: None,
+            version_session: None,
         }
     }
 
@@ -167,6 +170,7 @@ impl Agent {
             tokio::select! {
                 message = assignments.next() => {
                     let message = message.ok_or_else(session_closed)??;
+                    self.record_seen_version(&session_id, message.state_version);
                     self.apply_assignments(&message);
                     self.acknowledge(dispatcher, &session_id, message.results_in).await?;
                 }
@@ -176,6 +180,17 @@ impl Agent {
                 () = tokio::time::sleep(TICK_INTERVAL) => self.tick(dispatcher, &session_id).await?,
             }
         }
+    }
+
+    fn record_seen_version(&mut self, session_id: &str, version: Option<StateVersion>) {
+        let Some(version) = version else { return };
+        let is_same_session = self.version_session.as_deref() == Some(session_id);
+
+        self.seen_version = match self.seen_version {
+            Some(seen) if is_same_session => Some(version.merge(seen)),
+            _ => Some(version),
+        };
+        self.version_session = Some(session_id.to_owned());
     }
 
     /// No scenario reverts all managers, so no node may count as a witness of that.
@@ -221,7 +236,7 @@ impl Agent {
             ..Default::default()
         };
         let response = dispatcher.heartbeat(self.request(heartbeat)).await?.into_inner();
-        self.seen_version = response.version.or(self.seen_version);
+        self.record_seen_version(session_id, response.version);
 
         if self.world.faults_enabled() && self.world.chance(0.02) {
             self.boot_clone(dispatcher);
