@@ -123,7 +123,13 @@ fn read_container(
     }
 
     // The runtime directory is named after a prefix of the ID.
-    let pid = std::fs::read_to_string(run_dir.join(id.get(..16)?).join("pid")).ok()?;
+    let run_dir = run_dir.join(id.get(..16)?);
+    // A container that is only created already has a process.
+    if !run_dir.join("started").exists() {
+        return None;
+    }
+
+    let pid = std::fs::read_to_string(run_dir.join("pid")).ok()?;
     let pid = pid.trim().parse().ok()?;
     let task = record.get("name")?.as_str()?.to_owned();
     let is_running = is_alive(pid) && is_in_container(pid, id);

@@ -102,6 +102,12 @@ async fn lose_write(cluster: &TestCluster, events: &[LostEvent]) -> [Replica; 2]
     save_image(cluster, &mut group, &dir.join("image")).await;
 
     cluster.stop(&group.remove(1)).await;
+    // After a slow restart, the leader may not have reached member 3 yet.
+    wait_until("the others have a quorum", async || {
+        wait_for_leader(&group).await.read_barrier().await.is_ok()
+    })
+    .await;
+
     for event in events {
         let leader = wait_for_leader(&group).await;
         match event {
