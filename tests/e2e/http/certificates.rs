@@ -135,18 +135,17 @@ fn renewal_loses_no_request(f: &Fixture) {
         }
         eventually(&format!("{node} serves the new certificate"), || {
             let served = f.get(node, HOST, "root.pem").unwrap();
-            if served == previous { Err(served) } else { Ok(()) }
+            if served == previous { Err(f.ctl("certificate ls").stdout) } else { Ok(()) }
         });
     };
-    let renewal = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         for node in NODES {
             scope.spawn(move || load(node));
         }
         let renewal = f.ctl(&format!("certificate renew {HOST}"));
         is_renewed.store(true, Ordering::Relaxed);
-        renewal
+        renewal.ok();
     });
-    renewal.ok();
     assert_eq!(f.servers.order_count(), 2);
 }
 

@@ -1,7 +1,10 @@
 //! Session with an ACME server on behalf of one account.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::StatusCode;
 use instant_acme::{
     Account, ExternalAccountKey, Identifier, NewAccount, NewOrder, RevocationReason,
     RevocationRequest,
@@ -16,6 +19,8 @@ use crate::transport::{self, Transport};
 use crate::{AcmeError, Order};
 
 const ALREADY_REVOKED: &str = "urn:ietf:params:acme:error:alreadyRevoked";
+/// Longest wait for a rate limit, which can last for days, if the next order may be exempt from it.
+const MAX_EXEMPT_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 /// Credentials that bind a new account to a customer account of the CA.
 pub struct ExternalAccount(ExternalAccountKey);
@@ -133,16 +138,38 @@ impl Client {
             return self.new_order(host, None).await;
         }
 
-        match self.new_order(host, replaces).await {
-            // Retry without `replaces` in two cases. The server rejects it if the certificate
-            // belongs to another account, or if an earlier order has replaced it. The library
-            // rejects an accepted order that lacks the field, which happens if the server reuses an
-            // existing order.
-            Err(error) if error.ends_order || self.transport.is_accepted() => {
-                self.new_order(host, None).await
+        let error = match self.new_order(host, replaces).await {
+            Err(error) if self.may_be_caused_by_replaces(&error) => error,
+            result => return result,
+        };
+        let may_be_transient = !error.ends_order && !self.transport.is_accepted();
+
+        match self.new_order(host, None).await {
+            Err(limit) if may_be_transient && limit.problem == CertificateProblem::RateLimited => {
+                let retry_after = limit.retry_after.map(|delay| delay.min(MAX_EXEMPT_RETRY_DELAY));
+                Err(AcmeError { retry_after, ..limit })
             }
             result => result,
         }
+    }
+
+    /// Returns whether the order that has just failed could succeed without `replaces`. That field
+    /// is optional, so it must never prevent a renewal.
+    ///
+    /// A server rejects it if the certificate belongs to another account or was already replaced,
+    /// and may report an internal error if it does not find the certificate. The library rejects an
+    /// accepted order that lacks the field, which happens if the server reuses an existing order.
+    fn may_be_caused_by_replaces(&self, error: &AcmeError) -> bool {
+        let is_unavailable = matches!(
+            self.transport.status(),
+            None | Some(
+                StatusCode::TOO_MANY_REQUESTS
+                    | StatusCode::BAD_GATEWAY
+                    | StatusCode::SERVICE_UNAVAILABLE
+                    | StatusCode::GATEWAY_TIMEOUT
+            )
+        );
+        !is_unavailable && error.problem != CertificateProblem::RateLimited
     }
 
     async fn new_order(

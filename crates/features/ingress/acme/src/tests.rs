@@ -11,7 +11,8 @@ use crate::{Client, Order, Progress, RenewalId, test_server};
 
 const HOST: &str = "example.com";
 const KIND: AcmeChallenge = AcmeChallenge::Http;
-const HEADERS: &str = "Content-Type: application/json\r\nReplay-Nonce: n\r\nRetry-After: 7\r\n";
+const HEADERS: &str = "Content-Type: application/json\r\nReplay-Nonce: n\r\n";
+const RETRY_AFTER: Duration = Duration::from_secs(7200);
 
 /// The expected path of a request, and the status and body of its response. `URL` in the body is
 /// replaced by the server's.
@@ -32,7 +33,8 @@ async fn connect(script: Vec<Exchange>) -> Client {
             }
         };
         let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-        let headers = format!("{HEADERS}Location: http://{host}/order\r\n");
+        let delay = RETRY_AFTER.as_secs();
+        let headers = format!("{HEADERS}Retry-After: {delay}\r\nLocation: http://{host}/order\r\n");
         (status, headers, body.to_string().replace("URL", &format!("http://{host}")))
     });
     let url = url.await;
@@ -82,7 +84,7 @@ async fn complete(mut order: Order) -> String {
             Progress::Challenge(_) => order.validate(KIND).await.map(|()| "validate").unwrap(),
             Progress::Ready => order.finalize(b"request").await.map(|()| "finalize").unwrap(),
             Progress::Processing(delay) => {
-                assert_eq!(delay, Some(Duration::from_secs(7)));
+                assert_eq!(delay, Some(RETRY_AFTER));
                 "wait"
             }
             Progress::Issued(_) => return steps.join(" "),
@@ -135,5 +137,49 @@ async fn renewal_is_repeated_without_replaces_unless_rate_limited() {
     let client = connect(vec![problem("/new", 429, "rateLimited")]).await;
     let error = client.place_order(HOST, Some(&id)).await.err().unwrap();
     assert_eq!(error.problem, CertificateProblem::RateLimited);
-    assert_eq!(error.retry_after, Some(Duration::from_secs(7)));
+    assert_eq!(error.retry_after, Some(RETRY_AFTER));
+}
+
+/// Pebble fails like this for one serial number in 256, on every attempt.
+#[tokio::test]
+async fn server_error_for_replaces_does_not_prevent_renewal() {
+    let id = RenewalId::new(b"authority", b"serial");
+    let failures = [
+        problem("/new", 500, "serverInternal"),
+        ("/new", 500, json!("not a problem document")),
+        ("/new", 400, json!("not a problem document")),
+    ];
+
+    for failure in failures {
+        let client = connect(vec![failure, order("/new", "ready")]).await;
+        let mut order = client.place_order(HOST, Some(&id)).await.unwrap();
+        assert!(matches!(order.progress(KIND).await, Ok(Progress::Ready)));
+    }
+}
+
+#[tokio::test]
+async fn rate_limit_is_shortened_if_the_next_order_may_be_exempt() {
+    let id = RenewalId::new(b"authority", b"serial");
+    let cases = [
+        (problem("/new", 500, "serverInternal"), Duration::from_secs(3600)),
+        (problem("/new", 409, "alreadyReplaced"), RETRY_AFTER),
+        (order("/new", "pending"), RETRY_AFTER),
+    ];
+
+    for (failure, expected) in cases {
+        let client = connect(vec![failure, problem("/new", 429, "rateLimited")]).await;
+        let error = client.place_order(HOST, Some(&id)).await.err().unwrap();
+        assert_eq!(error.problem, CertificateProblem::RateLimited);
+        assert_eq!(error.retry_after, Some(expected));
+    }
+}
+
+#[tokio::test]
+async fn unavailable_server_gets_no_second_order() {
+    let id = RenewalId::new(b"authority", b"serial");
+    let client =
+        connect(vec![problem("/new", 503, "serverInternal"), order("/new", "ready")]).await;
+
+    let error = client.place_order(HOST, Some(&id)).await.err().unwrap();
+    assert_eq!(error.retry_after, Some(RETRY_AFTER));
 }

@@ -29,6 +29,8 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(8 * 24 * 3600);
 /// Minimum time between two orders that succeed, in case the server's certificates are due
 /// immediately.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// Age from which a failing order is replaced. The renewal of a six-day certificate has two days.
+const MAX_ORDER_AGE: Duration = Duration::from_secs(12 * 3600);
 /// Maximum number of DNS records per certificate that await deletion.
 const MAX_STALE_RECORDS: usize = 16;
 
@@ -102,7 +104,7 @@ pub(super) fn record_success(certificate: &mut Certificate, issued: IssuedCertif
 
 /// Stores a failed attempt and the time of the next one.
 pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, now: UnixTime) {
-    if error.ends_order {
+    if error.ends_order || is_order_stuck(certificate, error, now) {
         end_order(certificate);
     }
 
@@ -125,6 +127,16 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
         retry_at: Some((now + backoff.max(requested)).into()),
         ..new_failure(error.problem, &error.message, now)
     });
+}
+
+/// Returns whether the server still fails on an old order. It may have deleted that order or be
+/// unable to complete it, and never declare it invalid.
+fn is_order_stuck(certificate: &Certificate, error: &AcmeError, now: UnixTime) -> bool {
+    let Some(order) = &certificate.order else { return false };
+    let created_at = order.created_at.map_or(now, UnixTime::from);
+
+    matches!(error.problem, CertificateProblem::Server | CertificateProblem::Rejected)
+        && now.saturating_duration_since(created_at) >= MAX_ORDER_AGE
 }
 
 /// Postpones an order that would exceed a limit of its stack. That is not an attempt, so it does

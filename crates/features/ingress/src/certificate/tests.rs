@@ -294,6 +294,27 @@ fn only_public_names_select_acme_automatically() {
 }
 
 #[test]
+fn old_order_is_replaced_if_the_server_fails_on_it() {
+    let cases = [
+        (CertificateProblem::Server, DAY / 4, true),
+        (CertificateProblem::Server, DAY / 2, false),
+        (CertificateProblem::Rejected, DAY / 2, false),
+        (CertificateProblem::RateLimited, DAY, true),
+        (CertificateProblem::Proxy, DAY, true),
+    ];
+
+    for (problem, age, is_kept) in cases {
+        let created_at = Some(UnixTime::EPOCH.into());
+        let order = Some(AcmeOrder { created_at, ..Default::default() });
+        let mut certificate = Certificate { order, ..Default::default() };
+
+        let error = AcmeError::new(problem, "");
+        schedule::record_failure(&mut certificate, &error, UnixTime::EPOCH + age);
+        assert_eq!(certificate.order.is_some(), is_kept, "{problem:?} after {age:?}");
+    }
+}
+
+#[test]
 fn backoff_grows_and_respects_retry_after() {
     let record = Some(DnsChallengeRecord::default());
     let order = Some(AcmeOrder { record, ..Default::default() });
