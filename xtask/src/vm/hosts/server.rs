@@ -16,8 +16,12 @@ use crate::process;
 use crate::vm::machine::{EMULATOR, is_kvm_usable};
 
 /// Kernel parameters. The second line only allows for the slowness of emulation.
+///
+/// Without `tsc=reliable`, a machine with two emulated CPUs falls back to the HPET. Each reading of
+/// the clock is then a system call and an access to an emulated device.
 const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 net.ifnames=0 \
-    mitigations=off cryptomgr.notests no_timer_check systemd.default_timeout_start_sec=600";
+    mitigations=off cryptomgr.notests no_timer_check tsc=reliable \
+    systemd.default_timeout_start_sec=600";
 
 /// A machine and its disk, which is deleted on drop.
 pub struct Server {
