@@ -4,7 +4,7 @@
 //! worker when it runs the task. The store therefore rejects an object that uses a gated field until
 //! the cluster version has reached the gate. No node is older than the cluster version.
 
-use crate::generated::Object;
+use crate::generated::{Object, object};
 use crate::version::MinorVersion;
 
 /// The gates of this release. A test compares the schema with that of the last release, and fails
@@ -19,9 +19,9 @@ pub struct Gate {
     pub since: MinorVersion,
     /// The fields that the feature adds, such as `ContainerSpec.image`.
     pub fields: &'static [&'static str],
-    /// Returns whether an object of any kind has one of `fields`. A task spec, for example, occurs
-    /// in services, tasks and stack manifests.
-    pub is_used: fn(&Object) -> bool,
+    /// Counts the values of `fields` in an object of any kind, including its history. The test of
+    /// the schema lists each place that this overlooks.
+    pub count_uses: fn(&Object) -> usize,
 }
 
 /// An object uses a feature that the cluster version does not allow yet.
@@ -43,7 +43,7 @@ pub fn check(
     object: &Object,
     cluster_version: impl Fn() -> MinorVersion,
 ) -> Result<(), GateClosed> {
-    for gate in gates.iter().filter(|gate| (gate.is_used)(object)) {
+    for gate in gates.iter().filter(|gate| (gate.count_uses)(object) > 0) {
         let current = cluster_version();
         if current < gate.since {
             return Err(GateClosed { name: gate.name, since: gate.since, current });
@@ -72,9 +72,85 @@ pub fn check_retained(
     client: MinorVersion,
 ) -> Result<(), FeatureDropped> {
     for gate in gates.iter().filter(|gate| gate.since > client) {
-        if (gate.is_used)(before) && !(gate.is_used)(after) {
+        let uses_before = (gate.count_uses)(&without_history(before));
+        let uses_after = (gate.count_uses)(&without_history(after));
+        if uses_after < uses_before {
             return Err(FeatureDropped { name: gate.name, since: gate.since, client });
         }
     }
     Ok(())
+}
+
+/// Returns the part of an object that is in effect. An update copies the replaced settings to the
+/// history, which would hide their loss, and evicts old entries, which is not a loss.
+fn without_history(stored: &Object) -> Object {
+    let mut stored = stored.clone();
+    match &mut stored.object {
+        Some(object::Object::Service(service)) => {
+            service.previous_spec = None;
+            service.history.clear();
+        }
+        Some(object::Object::Stack(stack)) => stack.revisions.clear(),
+        Some(object::Object::Volume(volume)) => volume.history.clear(),
+        _ => {}
+    }
+    stored
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::Stored;
+    use crate::{NetworkAttachmentConfig, Revision, Service, ServiceSpec, TaskSpec};
+
+    /// Treats the networks of a service as a new feature.
+    const GATE: Gate = Gate {
+        name: "--network",
+        since: MinorVersion::FIRST.next(),
+        fields: &["TaskSpec.networks"],
+        count_uses: count_networks,
+    };
+
+    fn count_networks(stored: &Object) -> usize {
+        let service = Service::from_object(stored).unwrap();
+        let history = service.history.iter().flat_map(|revision| &revision.spec);
+        let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
+        specs.flat_map(|spec| &spec.task).map(|task| task.networks.len()).sum()
+    }
+
+    fn spec(network_count: usize) -> ServiceSpec {
+        let networks = vec![NetworkAttachmentConfig::default(); network_count];
+        let task = TaskSpec { networks, ..TaskSpec::default() };
+        ServiceSpec { task: Some(task), ..ServiceSpec::default() }
+    }
+
+    /// Returns a service with the specified numbers of networks before and after its last update.
+    fn service(previous: usize, current: usize) -> Object {
+        let service = Service {
+            spec: Some(spec(current)),
+            previous_spec: Some(spec(previous)),
+            history: vec![Revision { spec: Some(spec(previous)), ..Revision::default() }],
+            ..Service::default()
+        };
+        service.into_object()
+    }
+
+    fn old_client_may_replace(before: &Object, after: &Object) -> bool {
+        check_retained(&[GATE], before, after, MinorVersion::FIRST).is_ok()
+    }
+
+    #[test]
+    fn copy_in_the_history_does_not_hide_a_loss() {
+        assert!(!old_client_may_replace(&service(0, 1), &service(1, 0)));
+    }
+
+    #[test]
+    fn remaining_use_does_not_hide_a_loss() {
+        assert!(!old_client_may_replace(&service(0, 2), &service(0, 1)));
+    }
+
+    #[test]
+    fn eviction_from_the_history_is_not_a_loss() {
+        assert!(old_client_may_replace(&service(1, 0), &service(0, 0)));
+    }
 }

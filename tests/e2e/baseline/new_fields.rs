@@ -1,7 +1,8 @@
 //! Each stored field that the last release does not know has a feature gate or an exemption.
 //!
 //! Adding a field is compatible on the wire, so `buf` accepts it. An older manager would drop the
-//! field from its replica, and serve that state once it is the leader.
+//! field from its replica, and serve that state once it is the leader. New enum values in requests
+//! need an exemption too, because an older daemon rejects only unknown fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +14,14 @@ use swarm_api::feature_gate::{GATES, Gate};
 use swarm_api::object::Stored;
 use swarm_api::version::MinorVersion;
 use swarm_api::{Cluster, Object};
+use swarm_rpc::schema::methods;
 
 const PACKAGE_PREFIX: &str = ".swarm.v1.";
 /// The message that contains everything that the managers replicate.
 const LOG_ENTRY: &str = ".swarm.v1.RaftCommand";
 const OBJECT: &str = ".swarm.v1.Object";
+/// Service specs are compared for equality, so losing any field can replace the tasks.
+const SERVICE_SPEC: &str = ".swarm.v1.ServiceSpec";
 
 /// Messages and enums by full name, such as `.swarm.v1.Node`.
 #[derive(Clone, Default)]
@@ -26,7 +30,7 @@ struct Schema {
     enums: BTreeMap<String, EnumDescriptorProto>,
 }
 
-/// The parts of stored messages that an older schema lacks, such as `Node.role`.
+/// The parts of messages that an older schema lacks, such as `Node.role`.
 #[derive(Default)]
 struct Additions {
     fields: BTreeSet<String>,
@@ -42,6 +46,12 @@ impl Schema {
         schema
     }
 
+    fn current() -> Self {
+        let mut files = swarm_api::schema::file_descriptors();
+        files.file.extend(swarm_rpc::schema::file_descriptors().file);
+        Self::new(files)
+    }
+
     fn add(&mut self, scope: &str, messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) {
         for item in enums {
             self.enums.insert(format!("{scope}.{}", item.name()), item.clone());
@@ -53,12 +63,12 @@ impl Schema {
         }
     }
 
-    /// Compares by number, so a renamed field is not new. The content of a new field is not listed,
-    /// because the gate of the field covers it.
-    fn additions_since(&self, old: &Self) -> Additions {
+    /// Compares the messages `roots` and their content by number, so a renamed field is not new. The
+    /// content of a new field is not listed, because the gate of the field covers it.
+    fn additions_since(&self, old: &Self, roots: &[&str]) -> Additions {
         let mut additions = Additions::default();
         let mut visited = BTreeSet::new();
-        let mut pending = vec![LOG_ENTRY];
+        let mut pending = roots.to_vec();
 
         while let Some(name) = pending.pop() {
             if !visited.insert(name) {
@@ -153,8 +163,11 @@ impl Comparison {
     /// Returns what is wrong with `gates` and `exemptions`, the content of `exemptions.txt`.
     fn violations(&self, gates: &[Gate], exemptions: &str) -> Vec<String> {
         let mut violations = Vec::new();
-        let Additions { mut fields, mut enum_values } =
-            self.current.additions_since(&self.released);
+        let Additions { mut fields, mut enum_values } = self.additions(&[LOG_ENTRY]);
+        let spec_fields = self.additions(&[SERVICE_SPEC]).fields;
+
+        let requests: Vec<&str> = methods().iter().map(|method| method.request_type).collect();
+        enum_values.extend(self.additions(&requests).enum_values);
 
         for gate in gates {
             violations.extend(self.check_gate(gate));
@@ -169,6 +182,9 @@ impl Comparison {
                 violations.push(format!("the exemption of {line} has no reason"));
                 continue;
             };
+            if spec_fields.contains(name) {
+                violations.push(format!("{name} is part of a service spec: give it a gate"));
+            }
             if !fields.remove(name) && !enum_values.remove(name) {
                 violations.push(format!("{name} needs no exemption: remove it"));
             }
@@ -186,6 +202,10 @@ impl Comparison {
         violations
     }
 
+    fn additions(&self, roots: &[&str]) -> Additions {
+        self.current.additions_since(&self.released, roots)
+    }
+
     /// Checks that `gate` can open, and that it detects its fields wherever they are stored.
     fn check_gate(&self, gate: &Gate) -> Vec<String> {
         let Gate { name, since, .. } = gate;
@@ -200,7 +220,7 @@ impl Comparison {
                 violations.push(format!("gate {name} lists {field}, which no object contains"));
             }
             for (path, encoded) in samples {
-                if !(gate.is_used)(&Object::decode(&*encoded).unwrap()) {
+                if (gate.count_uses)(&Object::decode(&*encoded).unwrap()) == 0 {
                     violations.push(format!("gate {name} does not detect {path}"));
                 }
             }
@@ -212,7 +232,7 @@ impl Comparison {
 #[test]
 fn new_stored_fields_have_a_gate_or_an_exemption() {
     let comparison = Comparison {
-        current: Schema::new(swarm_api::schema::file_descriptors()),
+        current: Schema::current(),
         current_version: MinorVersion::of_binary(),
         released: Schema::new(super::schema()),
         released_version: super::version().parse().unwrap(),
@@ -230,11 +250,13 @@ fn reports_each_unprotected_addition() {
         name: "subnets",
         since: NEW,
         fields: &["Cluster.subnet_size"],
-        is_used: |object| Cluster::from_object(object).is_some_and(|c| c.subnet_size != 0),
+        count_uses: |object| {
+            Cluster::from_object(object).is_some_and(|c| c.subnet_size != 0).into()
+        },
     };
 
     // The imagined release lacks a stored field, an enum value, and a field that is never stored.
-    let current = Schema::new(swarm_api::schema::file_descriptors());
+    let current = Schema::current();
     let mut released = current.clone();
     let cluster = released.messages.get_mut(".swarm.v1.Cluster").unwrap();
     cluster.field.retain(|field| field.name() != "subnet_size");
@@ -253,11 +275,42 @@ fn reports_each_unprotected_addition() {
         (Gate { fields: &[], ..GATE }, kind, "Cluster.subnet_size needs a feature gate"),
         (Gate { since: released_version, ..GATE }, kind, "needs a feature gate"),
         (Gate { since: NEW.next(), ..GATE }, kind, "needs version 0.3"),
-        (Gate { is_used: |_| false, ..GATE }, kind, "does not detect cluster.subnet_size"),
+        (Gate { count_uses: |_| 0, ..GATE }, kind, "does not detect cluster.subnet_size"),
         (GATE, "", "older versions read Kind.KIND_STACK as the default"),
         (GATE, both.as_str(), "Cluster.subnet_size needs no exemption"),
     ] {
         let violations = comparison.violations(&[gate], exemptions);
         assert!(matches!(&violations[..], [only] if only.contains(expected)), "{violations:?}");
     }
+}
+
+fn violations_since(released: Schema, exemptions: &str) -> Vec<String> {
+    let comparison = Comparison {
+        current: Schema::current(),
+        current_version: MinorVersion::FIRST.next(),
+        released,
+        released_version: MinorVersion::FIRST,
+    };
+    comparison.violations(&[], exemptions)
+}
+
+#[test]
+fn field_of_a_service_spec_cannot_be_exempted() {
+    let mut released = Schema::current();
+    let container = released.messages.get_mut(".swarm.v1.ContainerSpec").unwrap();
+    container.field.retain(|field| field.name() != "hostname");
+
+    assert_eq!(
+        violations_since(released, "ContainerSpec.hostname Only a hint."),
+        ["ContainerSpec.hostname is part of a service spec: give it a gate"]
+    );
+}
+
+#[test]
+fn reports_a_new_enum_value_that_occurs_only_in_a_request() {
+    let mut released = Schema::current();
+    let added = released.enums.get_mut(".swarm.v1.SyncOutcome").unwrap().value.pop().unwrap();
+
+    let violations = violations_since(released, "");
+    assert!(matches!(&violations[..], [only] if only.contains(added.name())), "{violations:?}");
 }

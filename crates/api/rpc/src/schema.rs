@@ -94,7 +94,8 @@ pub fn messages() -> Vec<DescriptorProto> {
     swarm_files.flat_map(|f| f.message_type).collect()
 }
 
-fn file_descriptors() -> FileDescriptorSet {
+/// Returns the descriptors of the files in `proto/rpc` and of their imports.
+pub fn file_descriptors() -> FileDescriptorSet {
     // The build script generates the descriptors, so decoding cannot fail.
     FileDescriptorSet::decode(DESCRIPTORS).unwrap_or_default()
 }

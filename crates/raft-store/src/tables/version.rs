@@ -64,7 +64,7 @@ pub(crate) mod tests {
         name: "--new-option",
         since: MinorVersion::FIRST.next(),
         fields: &[],
-        is_used: has_new_option,
+        count_uses: |object| has_new_option(object).into(),
     }];
 
     fn has_new_option(object: &Object) -> bool {
