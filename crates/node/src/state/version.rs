@@ -4,6 +4,8 @@
 //! - `version`: the newest daemon that has used the directory. The previous minor version can still
 //!   read what it wrote. This protects a node that is not in a cluster.
 //! - `cluster/version`: the cluster version. It is removed when the node leaves.
+//! - `required-version`: the oldest daemon that may use the directory. A later release writes it
+//!   before it stores a local setting that its predecessor would lose, such as a container option.
 //!
 //! A missing file restricts nothing. The managers and the Raft store check the cluster version too,
 //! which covers a crash between a finalization and its record here.
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::{StateDir, file};
 
 const FILE: &str = "version";
+const REQUIRED_VERSION_FILE: &str = "required-version";
 /// Delay before a failed write is repeated, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -29,7 +32,14 @@ pub fn check_readable(state_dir: &Path, binary: MinorVersion) -> Result<()> {
     if let Some(cluster) = cluster_version(state_dir)? {
         binary.check_reads(cluster).with_context(|| cannot_use(state_dir))?;
     }
-    if let Some(newest) = read(state_dir)? {
+    if let Some(required) = read(&state_dir.join(REQUIRED_VERSION_FILE))? {
+        ensure!(
+            binary >= required,
+            "{}: it has settings that swarmd {binary} does not support: install swarmd {required}",
+            cannot_use(state_dir)
+        );
+    }
+    if let Some(newest) = read(&state_dir.join(FILE))? {
         ensure!(
             binary >= newest || newest.follows(binary),
             "{}: swarmd {binary} is too old for the state of swarmd {newest}: install swarmd \
@@ -99,21 +109,21 @@ fn cannot_use(state_dir: &Path) -> String {
 /// Returns the recorded cluster version. The leftovers of an interrupted `leave` do not count.
 fn cluster_version(state_dir: &Path) -> io::Result<Option<MinorVersion>> {
     let state = StateDir::new(state_dir);
-    if state.has_membership() { read(state.root()) } else { Ok(None) }
+    if state.has_membership() { read(&state.root().join(FILE)) } else { Ok(None) }
 }
 
-/// Reads the file in `dir`. A corrupted file counts as missing, and is therefore replaced.
-fn read(dir: &Path) -> io::Result<Option<MinorVersion>> {
-    let Some(bytes) = file::read(&dir.join(FILE))? else { return Ok(None) };
+/// Reads a version file. A corrupted one counts as missing, and is therefore replaced.
+fn read(path: &Path) -> io::Result<Option<MinorVersion>> {
+    let Some(bytes) = file::read(path)? else { return Ok(None) };
     let parsed = String::from_utf8_lossy(&bytes).trim().parse::<MinorVersion>();
     if let Err(error) = &parsed {
-        tracing::warn!(%error, dir = %dir.display(), "ignoring a corrupted version file");
+        tracing::warn!(%error, path = %path.display(), "ignoring a corrupted version file");
     }
     Ok(parsed.ok())
 }
 
 fn raise(dir: &Path, version: MinorVersion) -> io::Result<()> {
-    if read(dir)? >= Some(version) {
+    if read(&dir.join(FILE))? >= Some(version) {
         return Ok(());
     }
     file::write(dir, FILE, format!("{version}\n").as_bytes())
@@ -137,6 +147,15 @@ mod tests {
         claim(dir.path(), version(5)).unwrap();
         claim(dir.path(), version(4)).unwrap();
         assert!(rejection(dir.path(), 3).ends_with("install swarmd 1.5"));
+    }
+
+    #[test]
+    fn node_cannot_go_back_after_it_has_stored_a_newer_setting() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("required-version"), "1.5\n").unwrap();
+
+        assert!(rejection(dir.path(), 4).ends_with("install swarmd 1.5"));
+        claim(dir.path(), version(5)).unwrap();
     }
 
     #[test]
