@@ -15,7 +15,7 @@ use super::report::{TIMEOUT, eventually};
 use crate::process;
 use crate::vm::machine::{EMULATOR, is_kvm_usable};
 
-/// Kernel parameters. The second line only allows for the slowness of emulation.
+/// Kernel parameters. Those from `mitigations` on only allow for the slowness of emulation.
 ///
 /// Without `tsc=reliable`, a machine with two emulated CPUs falls back to the HPET. Each reading of
 /// the clock is then a system call and an access to an emulated device.
