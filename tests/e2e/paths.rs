@@ -74,6 +74,25 @@ fn manager_relays_between_sites_with_the_same_address() {
     wait_output(&cluster, "swarmctl doctor", &["cluster port does not respond at its local"]);
 }
 
+#[test]
+#[ignore = "needs root"]
+fn restarted_tunnel_finds_a_silent_peer_behind_nat() {
+    let cluster = Cluster::with_network(1, 1, &["--site=w1:symmetric"]);
+    let [manager, worker] = start_web(&cluster, ["m1", "w1"], "");
+    wait_reachable(&manager, &worker);
+    wait_output(&cluster, "swarmctl network verify net && echo succeeded", &["succeeded"]);
+
+    // An idle worker starts no handshake for minutes. The first byte is the type of the message.
+    let drop_initiations = "nft 'add table inet silent; \
+        add chain inet silent output { type filter hook output priority 0; }; \
+        add rule inet silent output udp dport 4790 @th,64,8 1 drop'";
+    cluster.run_on_host("w1", drop_initiations).ok();
+
+    let tunnel = cluster.find_pid("m1", WIREGUARD_PROCESS).unwrap();
+    kill(Pid::from_raw(tunnel), Signal::SIGKILL).unwrap();
+    wait_reachable(&manager, &worker);
+}
+
 /// Waits until the requests to the service's virtual IP succeed and reach exactly `count` tasks.
 fn wait_balanced(cluster: &Cluster, client: &Container, count: usize) {
     let format = "{{(index .Endpoint.VirtualIPs 0).Addr}}";

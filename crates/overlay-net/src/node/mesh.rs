@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use swarm_wireguard::protocol::{Paths, Status};
+use swarm_wireguard::protocol::{Paths, Status, VERSION};
 
 use super::NodeNet;
 use crate::change::Changes;
@@ -90,6 +90,11 @@ impl NodeNet {
     /// this node has no encrypted networks.
     pub async fn tunnel_status(&self) -> Result<Option<Status>> {
         self.inner.tunnel.status().await
+    }
+
+    /// Returns whether `swarmd-wireguard` runs another protocol version than this daemon.
+    pub async fn is_tunnel_outdated(&self) -> Result<bool> {
+        Ok(self.tunnel_status().await?.is_some_and(|status| status.version != VERSION))
     }
 
     /// Contacts the preferred relays, in case a router has changed this node's public address.

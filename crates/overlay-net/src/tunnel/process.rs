@@ -2,7 +2,8 @@
 //! differences. All calls block.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, UdpSocket};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,11 @@ use crate::naming;
 /// not been applied yet. The replacement only receives applied networks, and some networks may
 /// never be applied.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Minimum interval between replacements. The successor has another version too while a package is
+/// installed whose daemon has not started yet, and each restart loses all sessions.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(300);
+/// Time for which a new process also tries the endpoints of its predecessor.
+const HINT_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The tunnel process and its desired state.
 #[derive(Debug)]
@@ -33,6 +39,19 @@ pub(crate) struct Process {
     networks: BTreeMap<u32, Option<Network>>,
     /// Whether the last reconciliation succeeded, with a process of the current version.
     is_synchronized: bool,
+    /// When a process was last stopped because of its version.
+    replaced_at: Option<Instant>,
+    /// The addresses at which the process last had direct sessions, by node ID.
+    last_endpoints: BTreeMap<String, SocketAddr>,
+    hints: Option<EndpointHints>,
+}
+
+/// The endpoints through which a new process finds the peers behind NAT, whose ports the managers do
+/// not know. An idle peer would make contact only when its session expires, after minutes.
+#[derive(Debug)]
+struct EndpointHints {
+    endpoints: BTreeMap<String, SocketAddr>,
+    created_at: Instant,
 }
 
 #[derive(Debug)]
@@ -62,6 +81,9 @@ impl Process {
             mesh: None,
             networks,
             is_synchronized: false,
+            replaced_at: None,
+            last_endpoints: BTreeMap::new(),
+            hints: None,
         }
     }
 
@@ -135,8 +157,9 @@ impl Process {
     }
 
     fn send_differences(&mut self) -> Result<Status> {
-        let mut status = request(&mut self.instance, &Request::Status)?;
-        if status.version != VERSION {
+        let mut status = self.read_status()?;
+        let is_successor = self.replaced_at.is_some_and(|at| at.elapsed() < REPLACEMENT_INTERVAL);
+        if status.version != VERSION && !is_successor {
             if !self.can_replace_process() {
                 return Ok(status);
             }
@@ -147,8 +170,15 @@ impl Process {
                 "replacing swarmd-wireguard with a different version"
             );
             stop(&mut self.instance)?;
-            status = request(&mut self.instance, &Request::Status)?;
+            self.replaced_at = Some(Instant::now());
+            status = self.read_status()?;
         }
+
+        if !status.has_mesh() {
+            let endpoints = self.last_endpoints.clone();
+            self.hints = Some(EndpointHints { endpoints, created_at: Instant::now() });
+        }
+        self.apply_hints();
 
         // The process reports only the digest of the mesh that it has.
         let reported_mesh_digest = status.mesh;
@@ -192,6 +222,38 @@ impl Process {
         Ok(status)
     }
 
+    /// Requests the status, and remembers its endpoints. A status in an unknown format, such as that
+    /// of a newer process after a rollback, has the version 0.
+    fn read_status(&mut self) -> Result<Status> {
+        let response = self.instance.client().and_then(|client| client.call(&Request::Status, &[]));
+        let status = match response {
+            Err(error) if error.kind() == ErrorKind::InvalidData => Status::default(),
+            other => other.context(|| "configure encrypted networks".to_owned())?.0,
+        };
+
+        if status.has_mesh() {
+            self.last_endpoints.retain(|id, _| status.peers.contains_key(id));
+            self.last_endpoints.extend(direct_endpoints(&status));
+        }
+        Ok(status)
+    }
+
+    /// Adds the hints to the desired mesh, unless they have expired.
+    fn apply_hints(&mut self) {
+        self.hints.take_if(|hints| hints.created_at.elapsed() >= HINT_LIFETIME);
+        let Some(hints) = &self.hints else { return };
+        let Some(mesh) = &mut self.mesh else { return };
+
+        for peer in &mut mesh.config.peers {
+            if let Some(endpoint) = hints.endpoints.get(&peer.id)
+                && !peer.endpoints.contains(endpoint)
+            {
+                peer.endpoints.push(*endpoint);
+            }
+        }
+        mesh.digest = digest(&mesh.config);
+    }
+
     /// Binds the UDP sockets for the process, which has no privileges to do so.
     fn bind_sockets(&self, port: u16) -> Result<Vec<UdpSocket>> {
         let bound = self.host_ns.run_blocking(move || swarm_wireguard::bind_sockets(port))?;
@@ -204,6 +266,21 @@ impl Process {
         let all_applied = self.networks.values().all(Option::is_some);
         self.mesh.is_some() && (all_applied || self.started_at.elapsed() >= HANDOVER_TIMEOUT)
     }
+}
+
+/// Returns the address of each peer that has a session without a relay.
+fn direct_endpoints(status: &Status) -> BTreeMap<String, SocketAddr> {
+    let mut endpoints = BTreeMap::new();
+    for (id, peer) in &status.peers {
+        if peer.keys.is_some()
+            && !status.paths.relayed.contains_key(id)
+            && !status.paths.unreachable.contains(id)
+            && let Ok(endpoint) = peer.endpoint.parse()
+        {
+            endpoints.insert(id.clone(), endpoint);
+        }
+    }
+    endpoints
 }
 
 /// Sends a request, starting the process if necessary. Fails if the process rejects the request or
@@ -240,9 +317,11 @@ mod tests {
 
     use super::*;
 
-    /// Starts a fake process of an older version. The returned flag is set when it receives a stop
-    /// request.
-    fn spawn_old_version(dir: &Path) -> Arc<AtomicBool> {
+    const PORT: u16 = 4790;
+
+    /// Starts a fake process that answers each request with `response`. The returned flag is set when
+    /// it receives a stop request.
+    fn spawn_fake(dir: &Path, response: Vec<u8>) -> Arc<AtomicBool> {
         let path = dir.join(protocol::SOCKET_NAME);
         let listener = UnixListener::bind(&path).unwrap();
         let stopped = Arc::<AtomicBool>::default();
@@ -256,8 +335,6 @@ mod tests {
                     std::fs::remove_file(&path).unwrap();
                     stop_flag.store(true, Ordering::SeqCst);
                 }
-                let status = Status { version: VERSION - 1, ..Status::default() };
-                let response = serde_json::to_vec(&status).unwrap();
                 stream.write_all(&(response.len() as u32).to_be_bytes()).unwrap();
                 stream.write_all(&response).unwrap();
                 if stop_flag.load(Ordering::SeqCst) {
@@ -274,27 +351,52 @@ mod tests {
         stopped
     }
 
+    fn old_status() -> Vec<u8> {
+        let status = Status { version: VERSION - 1, port: Some(PORT), ..Status::default() };
+        serde_json::to_vec(&status).unwrap()
+    }
+
+    /// Applies two restored networks, of which only the second may stop the running process.
+    fn replace(dir: &Path, response: Vec<u8>) -> Process {
+        let stopped = spawn_fake(dir, response);
+        let host = NetNs::current().unwrap();
+        let instance = Instance::new(Supervisor::new(vec![]), dir.join(protocol::SOCKET_NAME));
+        let mut process = Process::new(instance, host.clone(), vec![1, 2]);
+
+        let address = Ipv4Addr::LOCALHOST.into();
+        let mesh =
+            protocol::Mesh { port: PORT, address, vxlan_port: 4789, keys: vec![], peers: vec![] };
+        process.set_mesh(mesh).unwrap();
+        process.set_network(network(1), (0, host.clone())).unwrap();
+        assert!(!stopped.load(Ordering::SeqCst), "stopped before all networks were applied");
+
+        // Fails because no binary is configured for the replacement.
+        process.set_network(network(2), (0, host)).unwrap_err();
+        assert!(stopped.load(Ordering::SeqCst));
+        process
+    }
+
+    fn network(vni: u32) -> protocol::Network {
+        protocol::Network { vni, gateways: vec![], transit: false, members: vec![] }
+    }
+
     #[test]
     fn old_version_runs_until_all_networks_are_applied() {
+        replace(tempfile::tempdir().unwrap().path(), old_status());
+    }
+
+    #[test]
+    fn process_with_an_unknown_status_format_is_replaced() {
+        replace(tempfile::tempdir().unwrap().path(), br#"{"version":"next"}"#.to_vec());
+    }
+
+    #[test]
+    fn successor_of_another_version_is_not_restarted() {
         let dir = tempfile::tempdir().unwrap();
-        let stopped = spawn_old_version(dir.path());
-        let host = NetNs::current().unwrap();
-        let instance =
-            Instance::new(Supervisor::new(vec![]), dir.path().join(protocol::SOCKET_NAME));
-        let mut process = Process::new(instance, host.clone(), vec![1, 2]);
-        let (address, keys, peers) = (Ipv4Addr::LOCALHOST.into(), vec![], vec![]);
-        process
-            .set_mesh(protocol::Mesh { port: 4790, address, vxlan_port: 4789, keys, peers })
-            .unwrap();
-        let network =
-            |vni| protocol::Network { vni, gateways: vec![], transit: false, members: vec![] };
-        process.set_network(network(1), (5, host.clone())).unwrap();
-        assert!(
-            !stopped.load(Ordering::SeqCst),
-            "process should keep running until all networks are applied"
-        );
-        // Fails because no binary is configured for the replacement.
-        process.set_network(network(2), (6, host)).unwrap_err();
-        assert!(stopped.load(Ordering::SeqCst));
+        let mut process = replace(dir.path(), old_status());
+
+        let stopped = spawn_fake(dir.path(), old_status());
+        process.reconcile().unwrap();
+        assert!(!stopped.load(Ordering::SeqCst));
     }
 }

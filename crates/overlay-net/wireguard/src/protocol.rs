@@ -74,6 +74,13 @@ pub struct Status {
     pub error: Option<String>,
 }
 
+impl Status {
+    /// Returns whether the process has received a [`Mesh`] since it started.
+    pub fn has_mesh(&self) -> bool {
+        self.mesh != 0
+    }
+}
+
 /// The peers that this node does not reach directly, by node ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Paths {

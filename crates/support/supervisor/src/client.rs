@@ -114,9 +114,10 @@ impl<P: Protocol> Client<P> {
     pub fn stop(mut self) -> io::Result<()> {
         self.is_dropped.store(true, Ordering::Relaxed);
 
-        // The process may exit before it responds.
+        // The process may exit before it responds, and another version may respond in another format.
         if let Err(error) = self.call(&P::STOP, &[])
             && !is_disconnected(&error)
+            && error.kind() != ErrorKind::InvalidData
         {
             return Err(with_context(&format!("failed to stop {}", P::BINARY), &error));
         }
