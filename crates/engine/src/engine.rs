@@ -37,6 +37,7 @@ mod resolv_conf;
 mod resolve;
 mod restore;
 mod secrets;
+mod self_test;
 mod setting_up;
 mod shim_binary;
 mod spool;

@@ -132,6 +132,19 @@ fn node_that_crashes_or_has_no_traffic_reinstalls_the_old_version() {
 
 #[test]
 #[ignore = "needs root"]
+fn node_that_cannot_start_containers_reinstalls_the_old_version() {
+    let fixture = Fixture::new(1, 1, &[]);
+    let releases = &fixture.releases;
+    releases.break_helper("swarmd-shim");
+
+    fixture.without_disruption(|| {
+        assert_fails(fixture.upgrade(&releases.working()), "m1: failed to run a test container");
+    });
+    fixture.assert_versions(&releases.old_version);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn upgrade_resumes_after_a_leader_change_and_a_power_failure() {
     let fixture = Fixture::new(3, 1, &[]);
     let lab = fixture.cluster.lab();

@@ -58,6 +58,13 @@ impl Releases {
         Outcome::run(Command::new("cp").arg(binary(name)).arg(path)).ok();
     }
 
+    /// Makes a helper program of the new version exit at startup.
+    pub fn break_helper(&self, name: &str) {
+        let path = self.new_binaries.path(name);
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink("/bin/false", path).unwrap();
+    }
+
     /// Returns whether a process runs the file that [`Self::replace_helper`] has created.
     pub fn is_new_helper_running(&self, name: &str) -> bool {
         let identity = |path: PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));

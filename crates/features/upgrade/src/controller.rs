@@ -311,6 +311,10 @@ impl Subject<'_> {
             return Ok(());
         }
 
+        if !response.self_test_error.is_empty() {
+            return Err(remote::sanitized(&response.self_test_error));
+        }
+
         // A reboot ends all tasks, whichever version runs afterward.
         let was_interrupted = response.job.as_ref().is_some_and(|job| job.starts > 1);
         if !was_interrupted && let Some(task_id) = self.find_failed_task() {

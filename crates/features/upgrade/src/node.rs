@@ -7,8 +7,9 @@
 //! - `admission`: the versions that a manager may request.
 //! - `installation`: the package formats. `daemon`: restarts, with or without systemd.
 //! - `command`: runs the programs that those two need.
+//! - `self_test`: checks of the new version's helper processes.
 //!
-//! Only `service` is asynchronous.
+//! Only `service` and `self_test` are asynchronous.
 
 mod admission;
 mod command;
@@ -16,6 +17,7 @@ mod daemon;
 mod error;
 mod installation;
 mod installer;
+mod self_test;
 mod service;
 mod store;
 

@@ -242,7 +242,12 @@ impl Member {
                 agent.session(),
             ))
             .add_service(swarm_migration::node::server(self.migration_host()))
-            .add_service(swarm_upgrade::node::server(&host.args.state_dir, agent.session()))
+            .add_service(swarm_upgrade::node::server(
+                &host.args.state_dir,
+                agent.session(),
+                host.engine.clone(),
+                self.net().clone(),
+            ))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
 
         let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone())

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use swarm_agent::session_state::SessionState;
 use swarm_api::NodeInstall;
 use swarm_disk::Level;
+use swarm_engine::Engine;
+use swarm_overlay_net::NodeNet;
 use swarm_release::{Artifact, Manifest, ReleaseError, SignedManifest, Version};
 use swarm_rpc::node_upgrade_server::{NodeUpgrade, NodeUpgradeServer};
 use swarm_rpc::{
@@ -20,6 +22,7 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::installation::Installation;
+use super::self_test::SelfTest;
 use super::store::{Store, is_finished};
 use super::{NodeError, admission, daemon};
 use crate::transfer;
@@ -34,6 +37,7 @@ pub struct NodeUpgradeService {
     /// Calls are serialized, so that no package changes between its verification and its job.
     local: Arc<Mutex<Local>>,
     session: watch::Receiver<SessionState>,
+    self_test: SelfTest,
 }
 
 /// Returns the service of a node that keeps its packages below `state_dir`, and resumes a job that a reboot
@@ -41,6 +45,8 @@ pub struct NodeUpgradeService {
 pub fn server(
     state_dir: &Path,
     session: watch::Receiver<SessionState>,
+    engine: Engine,
+    net: NodeNet,
 ) -> NodeUpgradeServer<NodeUpgradeService> {
     let dir = state_dir.join(DIR);
     let store = Store { dir: std::path::absolute(&dir).unwrap_or(dir) };
@@ -52,7 +58,9 @@ pub fn server(
             tracing::error!(%error, "failed to resume the installation of a release");
         }
     });
-    NodeUpgradeServer::new(NodeUpgradeService { local, session })
+
+    let self_test = SelfTest::new(engine, net);
+    NodeUpgradeServer::new(NodeUpgradeService { local, session, self_test })
 }
 
 /// Returns the path by which this daemon was started. That is the installed file even if it is a
@@ -134,6 +142,7 @@ impl NodeUpgrade for NodeUpgradeService {
         request: Request<InstallReleaseRequest>,
     ) -> Result<Response<InstallReleaseResponse>, Status> {
         let install = self.authorize(request)?.install.unwrap_or_default();
+        let is_rollback = install.is_rollback;
 
         // Without a session, the leases of singletons are already running out.
         let has_session = self.session.borrow().connection.is_some();
@@ -143,12 +152,25 @@ impl NodeUpgrade for NodeUpgradeService {
             _ => Ok(None),
         };
         let (_, job) = blocking(self.lock().await, find_or_start).await?;
-        if job.is_none() {
+        let Some(job) = job else {
             return Err(Status::unavailable("the node has no session with the managers"));
+        };
+
+        let mut self_test_error = String::new();
+        if job.phase() == InstallPhase::Verifying
+            && !is_rollback
+            && let Err(error) = self.self_test.run().await
+        {
+            self_test_error = error.to_string();
         }
 
         let running_version = swarm_api::version::binary().to_owned();
-        Ok(Response::new(InstallReleaseResponse { job, running_version, has_session }))
+        Ok(Response::new(InstallReleaseResponse {
+            job: Some(job),
+            running_version,
+            has_session,
+            self_test_error,
+        }))
     }
 
     async fn conclude_install(
