@@ -144,6 +144,7 @@ mod tests {
             "migration::round_trip::from_the_containerd_image_store",
             "package::repositories::package_managers_install_only_signed_releases",
             "upgrade::qualification::failed_checks_change_nothing",
+            "upgrade::qualification::node_that_cannot_start_containers_reinstalls_the_old_version",
             "upgrade::qualification::node_that_crashes_or_has_no_traffic_reinstalls_the_old_version",
             "upgrade::qualification::rollback_continues_past_a_worker_that_rejects_it",
             "upgrade::qualification::ten_nodes_upgrade_without_disruption",
