@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::endpoint::Endpoint;
 use crate::ssh::{Destination, Diagnostics, EXIT_SSH_FAILED};
-use crate::{Client, Connection};
+use crate::{Client, Connection, PING_TIMEOUT};
 
 /// Delay before the next endpoint is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
@@ -29,6 +29,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for an SSH connection, which may include a password prompt.
 const SSH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time to wait for a ping over SSH. `ssh` buffers the whole HTTP/2 window of an upload, so the
+/// ping can wait behind 1 MiB, which takes this long at 140 kbit/s.
+const SSH_PING_TIMEOUT: Duration = Duration::from_secs(60);
+/// Makes `ssh` exit after 20 seconds without any packet from the host, so that a call on a dead link
+/// has time for another attempt.
+const SSH_OPTIONS: [&str; 2] = ["ServerAliveInterval=5", "ServerAliveCountMax=3"];
 
 /// Exit code of a shell if the command is not found.
 const EXIT_NOT_FOUND: i32 = 127;
@@ -105,8 +111,11 @@ impl Endpoints {
     /// Builds a client that uses `stream`, if any, for its first connection, and otherwise prefers
     /// the endpoint at `first`.
     fn client(self: Arc<Self>, first: usize, stream: Option<Box<dyn Transport>>) -> Client {
+        let uses_ssh = self.endpoints.iter().any(|e| matches!(e, Endpoint::Ssh { .. }));
+        let ping_timeout = if uses_ssh { SSH_PING_TIMEOUT } else { PING_TIMEOUT };
+
         let stream = Mutex::new(stream);
-        Client::with_connector(move || {
+        Client::connect_remote(ping_timeout, move || {
             let endpoints = self.clone();
             let stream = stream.lock().take();
             async move {
@@ -227,7 +236,7 @@ async fn connect_ssh(
     let remote_command = format!("swarmctl --host {host} system dial-stdio");
 
     let mut ssh = Destination { login: login.to_owned(), port }
-        .command(&[], &remote_command)
+        .command(&SSH_OPTIONS, &remote_command)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(attempt.stderr())
@@ -277,7 +286,69 @@ mod tests {
     use std::future::{Ready, ready};
     use std::io::ErrorKind::{PermissionDenied, TimedOut};
 
+    use http_body_util::BodyExt;
+    use hyper::body::Incoming;
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper::{Request, Response};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use swarm_rpc::PackageChunk;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::time::interval;
+    use tonic::Status;
+    use tonic::body::Body;
+
     use super::*;
+
+    /// The channel window of OpenSSH, in bytes.
+    const SSH_WINDOW: usize = 2 << 20;
+
+    fn client_over(url: &str, stream: impl Transport + 'static) -> Client {
+        let endpoints = Endpoints { endpoints: vec![url.parse().unwrap()], tls_files: None };
+        Arc::new(endpoints).client(0, Some(Box::new(stream)))
+    }
+
+    async fn copy_at_256_kbit(mut from: DuplexStream, mut to: DuplexStream) {
+        let mut ticks = interval(Duration::from_millis(100));
+        let mut buffer = [0; 3200];
+        while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            ticks.tick().await;
+            to.write_all(&buffer[..length]).await.unwrap();
+        }
+    }
+
+    async fn receive_upload(request: Request<Incoming>) -> hyper::Result<Response<Body>> {
+        request.into_body().collect().await?;
+        Ok(Status::already_exists("received").into_http())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_upload_over_ssh_completes() {
+        let (client_output, link_input) = duplex(SSH_WINDOW);
+        let (link_output, server_input) = duplex(SSH_WINDOW);
+        let (server_output, client_input) = duplex(SSH_WINDOW);
+        tokio::spawn(copy_at_256_kbit(link_input, link_output));
+
+        let server = http2::Builder::new(TokioExecutor::new());
+        let stream = TokioIo::new(join(server_input, server_output));
+        tokio::spawn(server.serve_connection(stream, service_fn(receive_upload)));
+
+        let client = client_over("ssh://m1", join(client_input, client_output));
+        let chunks = vec![PackageChunk { header: None, content: vec![0; 1 << 20] }; 4];
+        let result = client.packages().distribute_package(futures::stream::iter(chunks)).await;
+        assert_eq!(result.unwrap_err().message(), "received");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn call_to_hung_daemon_fails() {
+        for (url, seconds) in [("tcp://m1:2377", 25), ("ssh://m1", 75)] {
+            let (stream, _daemon) = duplex(SSH_WINDOW);
+            let mut node = client_over(url, stream).node();
+
+            let result = timeout(Duration::from_secs(seconds), node.info(InfoRequest {})).await;
+            assert!(matches!(result, Ok(Err(_))), "{url}: {result:?}");
+        }
+    }
 
     fn failure(kind: io::ErrorKind) -> Ready<io::Result<()>> {
         ready(Err(kind.into()))

@@ -19,7 +19,7 @@ pub enum CallError {
     /// The cluster has no leader, or the leader did not respond in time.
     #[error("{}", no_leader_message(.0))]
     NoLeader(Status),
-    /// The daemon is not responding on its socket.
+    /// The daemon is not responding, or the connection failed during the call.
     #[error("the connection to the daemon was lost")]
     ConnectionLost,
     /// The write may or may not have been applied. The source is the error that prevented
@@ -35,6 +35,10 @@ impl CallError {
         match info {
             None => Self::ConnectionLost,
             Some(info) if !can_serve(&info) => Self::NotManager(Box::new(info)),
+            // The information came through a new connection.
+            Some(info) if info.control_available && is_transport_error(&status) => {
+                Self::ConnectionLost
+            }
             Some(_) if is_transient(&status) => Self::NoLeader(status),
             Some(_) => Self::Rejected(status),
         }
@@ -86,11 +90,13 @@ fn not_manager_message(info: &InfoResponse) -> String {
 
 /// Returns whether the error is transient, so that a retry may succeed.
 pub fn is_transient(status: &Status) -> bool {
-    // Only transport errors have a source; a status sent by the daemon does not.
-    let is_transport_error = std::error::Error::source(status).is_some();
     let is_unavailable = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded);
+    (is_transport_error(status) || is_unavailable) && denial_reason(status).is_none()
+}
 
-    (is_transport_error || is_unavailable) && denial_reason(status).is_none()
+/// Only transport errors have a source; a status sent by the daemon does not.
+fn is_transport_error(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
 }
 
 /// Returns the reason if the connection failed because the client was denied access.
@@ -133,6 +139,16 @@ mod tests {
         for status in [Status::internal("x"), Status::unknown("x"), Status::aborted("x")] {
             assert!(!is_transient(&status), "{status:?}");
         }
+    }
+
+    #[test]
+    fn broken_connection_is_not_reported_as_missing_leader() {
+        let broken = Status::from_error(Box::new(io::Error::from(io::ErrorKind::BrokenPipe)));
+        let mut info = InfoResponse { control_available: true, ..InfoResponse::default() };
+        info.set_state(LocalState::InCluster);
+        info.set_role(NodeRole::Manager);
+
+        assert!(matches!(CallError::new(broken, Some(info)), CallError::ConnectionLost));
     }
 
     #[test]

@@ -173,9 +173,10 @@ const MAX_MESSAGE_SIZE: usize = 256 << 20;
 
 /// Placeholder URI. The connector determines the actual address.
 const PLACEHOLDER_URI: &str = "http://localhost";
-/// Keepalive interval and timeout for remote connections with active requests. Tolerates slow links
-/// while still detecting broken ones.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+/// Idle time before a remote connection with active requests sends a ping.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// Default time to wait for the response to a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tower service that carries requests to the daemon.
 pub type Transport = BoxCloneSyncService<Request<Body>, Response<Body>, Error>;
@@ -209,9 +210,20 @@ impl Client {
         F: Future<Output = io::Result<C>> + Send + 'static,
         C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        Self::connect_remote(PING_TIMEOUT, connect)
+    }
+
+    fn connect_remote<F, C>(
+        ping_timeout: Duration,
+        connect: impl Fn() -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = io::Result<C>> + Send + 'static,
+        C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
         let endpoint = Endpoint::from_static(PLACEHOLDER_URI)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE);
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(ping_timeout);
         Self::connect_lazy(endpoint, connect)
     }
 
