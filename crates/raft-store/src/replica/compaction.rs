@@ -43,6 +43,9 @@ pub(super) struct Compactor {
 impl Compactor {
     /// Triggers a snapshot or a purge if a limit is exceeded. The size limit is lower on a full
     /// disk.
+    ///
+    /// A purge never waits for the next snapshot, because under sustained writes, one can be due
+    /// in every round.
     pub(super) async fn compact(&self, consensus: &Consensus, is_disk_full: bool) {
         self.compact_by_count(consensus).await;
 
@@ -67,11 +70,10 @@ impl Compactor {
         // The triggers fail only if the core has stopped, which `spawn_monitor` handles.
         if self.log.bytes_after(snapshot_index) > max_new_bytes {
             let _ = trigger.snapshot().await;
-            return;
         }
 
-        // No snapshot is due, but the retained entries can make the log too large. Purge the
-        // oldest, but none that the snapshot does not cover.
+        // The retained entries can make the log too large. Purge the oldest, but none that the
+        // snapshot does not cover.
         if let Some(purge_index) = self.log.purge_index_to_fit(TOTAL_SIZE_FACTOR * max_new_bytes)
             && let Some(snapshot_index) = snapshot_index
         {
@@ -89,7 +91,8 @@ impl Compactor {
         // An error means that the core has stopped, which `spawn_monitor` handles.
         if applied.saturating_sub(snapshot_index) >= snapshot_interval {
             let _ = consensus.raft.trigger().snapshot().await;
-        } else if purge_index > self.log.purged_index().unwrap_or_default() {
+        }
+        if purge_index > self.log.purged_index().unwrap_or_default() {
             let _ = consensus.raft.trigger().purge_log(purge_index).await;
         }
     }

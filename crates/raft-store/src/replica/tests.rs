@@ -192,6 +192,17 @@ impl Drop for TestCluster {
     }
 }
 
+/// Returns the configuration of a replica that uses only tokio's clock.
+#[cfg(feature = "simulation")]
+fn simulated_config(
+    id: u64,
+    sync_time: Duration,
+    cpu: crate::simulation::SimulatedCpu,
+) -> ReplicaConfig {
+    let disk = crate::simulation::SimulatedDisk::new(Box::new(move || sync_time));
+    test_config(Path::new(""), id).with_simulation(disk, cpu)
+}
+
 /// Waits up to 10 s for a condition.
 async fn wait_until(description: &str, condition: impl AsyncFn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);

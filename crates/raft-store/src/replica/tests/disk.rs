@@ -8,6 +8,8 @@ use openraft::testing::log::{StoreBuilder, Suite};
 
 use super::*;
 use crate::raft::Types;
+#[cfg(feature = "simulation")]
+use crate::simulation::SimulatedCpu;
 
 /// Store builder for the openraft conformance suite.
 struct TestStoreBuilder(Backend);
@@ -126,28 +128,49 @@ async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
     }
 }
 
-/// Runs several rounds of updates and returns the peak disk usage.
-async fn peak_usage(cluster: &TestCluster, replica: &Replica, size: usize) -> u64 {
-    let mut peak = 0;
-    for _ in 0..5 {
-        overwrite_secret(replica, size, 100).await;
-        peak = peak.max(disk_usage(cluster));
-    }
-    peak
+fn log_length(replica: &Replica) -> u64 {
+    replica.consensus().unwrap().last_log_index() - replica.0.log.purged_index().unwrap_or(0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn repeated_updates_keep_disk_usage_bounded() {
+async fn database_reuses_the_space_of_purged_entries() {
     let cluster = TestCluster::with_snapshots_every(50);
     let group = cluster.start_group(1).await;
-    let mut peak = 0;
-    for _ in 0..3 {
-        peak = peak.max(peak_usage(&cluster, &group[0], 4096).await);
+
+    // Compaction is periodic, so without the wait, the peak would depend on the speed of the disk.
+    for _ in 0..30 {
+        overwrite_secret(&group[0], 4096, 50).await;
+        wait_until("the log is purged", async || log_length(&group[0]) <= 55).await;
+
+        // At most 105 entries of 4 KiB in a possibly half-empty database, plus the snapshot.
+        let usage = disk_usage(&cluster);
+        assert!(usage < 3 << 20, "{usage} bytes");
     }
-    println!("6 MB written: {peak} bytes used");
-    // At most 105 entries of 4 KiB in a possibly half-empty database, plus the snapshot.
-    assert!(peak < 3 << 20, "{peak} bytes");
     cluster.stop(&group[0]).await;
+}
+
+/// The writes are so fast that another snapshot is due in every round of compaction.
+#[cfg(feature = "simulation")]
+#[tokio::test(start_paused = true)]
+async fn log_is_purged_during_uninterrupted_writes() {
+    let by_count = (LogLimits { snapshot_interval: 5, retained_entries: 5 }, 64 << 20);
+    let by_size = (LogLimits { snapshot_interval: 10_000, retained_entries: 500 }, 16 << 10);
+
+    for (limits, threshold_bytes) in [by_count, by_size] {
+        let mut config = simulated_config(1, Duration::from_millis(5), SimulatedCpu::default());
+        config.snapshot_threshold_bytes = threshold_bytes;
+        let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
+        let replica = Replica::open(config, transport).await.unwrap();
+        replica.bootstrap(1).await.unwrap();
+        wait_for_leader(std::slice::from_ref(&replica)).await;
+        replica.set_log_limits(limits);
+
+        overwrite_secret(&replica, 4096, 250).await;
+
+        let length = log_length(&replica);
+        assert!(length < 100, "{length} entries with {limits:?}");
+        replica.shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -212,12 +235,9 @@ async fn resumes_interrupted_bootstrap() {
 #[cfg(feature = "simulation")]
 #[tokio::test(start_paused = true)]
 async fn single_commit_costs_about_one_sync() {
-    use crate::simulation::{SimulatedCpu, SimulatedDisk};
-
     const SYNC_TIME: Duration = Duration::from_millis(10);
     const COMMITS: u32 = 50;
-    let disk = SimulatedDisk::new(Box::new(|| SYNC_TIME));
-    let config = test_config(Path::new(""), 1).with_simulation(disk, SimulatedCpu::default());
+    let config = simulated_config(1, SYNC_TIME, SimulatedCpu::default());
     let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
     let replica = Replica::open(config, transport).await.unwrap();
     replica.bootstrap(1).await.unwrap();
