@@ -36,7 +36,10 @@ pub enum MemberFault {
     /// The voter calls other members, but they cannot call it.
     RejectsConnections,
     /// The voter receives the log, but cannot call the leader.
-    CannotReachLeader,
+    CannotReachLeader {
+        /// The leader, whose firewall can be the cause if no other voter has tried yet.
+        leader: Member,
+    },
     /// The voter cannot open a new connection to another one that is running.
     CannotReachPeer {
         /// The other voter.

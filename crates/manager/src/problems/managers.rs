@@ -66,18 +66,17 @@ fn describe(view: &View, member: &Member, fault: &MemberFault) -> (Kind, String,
             "allow inbound TCP connections to that address in the firewalls of that node, or \
              restart its swarmd with an --advertise-addr that the other managers reach",
         ),
-        MemberFault::CannotReachLeader => (
-            UNREACHABLE,
-            "the manager cannot connect to the leader, so requests to it fail".to_owned(),
-            "allow TCP connections from that node to the other managers",
-        ),
-        MemberFault::CannotReachPeer { peer } => {
-            let name = view.get::<Node>(&peer.node_id).map(|node| node.trusted_name().to_owned());
-            let name = name.unwrap_or_else(|| peer.node_id.to_string());
+        MemberFault::CannotReachLeader { leader } => {
+            let leader = name_and_address(view, leader);
             let cause = format!(
-                "the manager cannot connect to manager {name} at {}, which an election can need",
-                peer.addr
+                "the manager cannot connect to the leader {leader}, so its requests can fail"
             );
+            (UNREACHABLE, cause, "allow TCP connections between all managers")
+        }
+        MemberFault::CannotReachPeer { peer } => {
+            let peer = name_and_address(view, peer);
+            let cause =
+                format!("the manager cannot connect to manager {peer}, which an election can need");
             (UNREACHABLE, cause, "allow TCP connections between all managers")
         }
         MemberFault::DiskStalled => (
@@ -103,5 +102,12 @@ fn describe(view: &View, member: &Member, fault: &MemberFault) -> (Kind, String,
                 .to_owned(),
             "check whether the volumes on that node were reverted too",
         ),
+    }
+}
+
+fn name_and_address(view: &View, member: &Member) -> String {
+    match view.get::<Node>(&member.node_id) {
+        Some(node) => format!("{} at {}", node.trusted_name(), member.addr),
+        None => format!("{} at {}", member.node_id, member.addr),
     }
 }

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use super::consensus::Consensus;
 use crate::member::Member;
 
-/// Interval between checks while all members accept connections, in election timeouts.
+/// Interval between checks while all members accept connections, in base election timeouts. A busy
+/// group gets more time for each attempt, but must not notice a fault several times later.
 const CHECK_INTERVAL_FACTOR: u32 = 10;
 
 impl Consensus {
@@ -22,7 +23,7 @@ impl Consensus {
         loop {
             // After a failure, check sooner, to confirm it or to notice the recovery.
             let factor = if failed_before.is_empty() { CHECK_INTERVAL_FACTOR } else { 1 };
-            self.timer.sleep(self.timer.election_timeout() * factor).await;
+            self.timer.sleep(self.timer.base_election_timeout() * factor).await;
 
             let mut members = self.group_members();
             members.retain(|member| member.raft_id != self.raft_id);

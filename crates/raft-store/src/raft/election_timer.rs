@@ -126,6 +126,11 @@ impl ElectionTimer {
         self.0.state.lock().election_timeout()
     }
 
+    /// Returns the election timeout of a group that is neither slow nor busy.
+    pub(crate) fn base_election_timeout(&self) -> Duration {
+        self.0.state.lock().timeouts.election_range.0
+    }
+
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.0.state.lock().timeouts.heartbeat_interval
     }

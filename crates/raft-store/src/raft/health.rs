@@ -291,9 +291,10 @@ impl Consensus {
 
     /// Returns the faults of all voters. Empty unless this member leads.
     pub(crate) fn faults(&self) -> Vec<(Member, MemberFault)> {
-        if !self.leadership().is_leader {
+        let leadership = self.leadership();
+        let Some(leader) = leadership.leader.filter(|_| leadership.is_leader) else {
             return Vec::new();
-        }
+        };
         let mut voters = self.responsive_members();
         voters.retain(|state| state.is_voter);
 
@@ -308,8 +309,10 @@ impl Consensus {
         for state in &voters {
             let record = self.peer_record(state.member.raft_id);
             let fault = if !state.is_leader {
-                let fault = self.follower_fault(state, &record);
-                fault.filter(|f| !is_leader_blocked || *f != MemberFault::CannotReachLeader)
+                match self.follower_fault(state, &record, &leader) {
+                    Some(MemberFault::CannotReachLeader { .. }) if is_leader_blocked => None,
+                    fault => fault,
+                }
             } else if self.peers.is_disk_stalled() {
                 Some(MemberFault::DiskStalled)
             } else {
@@ -367,7 +370,12 @@ impl Consensus {
         self.peer_record(source.member.raft_id).rejected_by.contains(&target)
     }
 
-    fn follower_fault(&self, state: &MemberState, record: &PeerRecord) -> Option<MemberFault> {
+    fn follower_fault(
+        &self,
+        state: &MemberState,
+        record: &PeerRecord,
+        leader: &Member,
+    ) -> Option<MemberFault> {
         let raft_id = state.member.raft_id;
 
         // A new leader has not had a response from every member yet.
@@ -388,7 +396,7 @@ impl Consensus {
         } else if self.is_stuck(raft_id) {
             Some(MemberFault::NotReplicating)
         } else if record.complaint.is_some() {
-            Some(MemberFault::CannotReachLeader)
+            Some(MemberFault::CannotReachLeader { leader: leader.clone() })
         } else {
             record.was_reverted.then_some(MemberFault::Reverted)
         }
