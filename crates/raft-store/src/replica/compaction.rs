@@ -86,7 +86,13 @@ impl Compactor {
         let metrics = consensus.metrics();
         let snapshot_index = metrics.snapshot.map_or(0, |log_id| log_id.index);
         let applied = metrics.last_applied.map_or(0, |log_id| log_id.index);
-        let purge_index = snapshot_index.saturating_sub(retained_entries);
+
+        // A follower that is catching up needs the entries after its snapshot, or it would be sent
+        // one snapshot after another. `MAX_RETAINED` and the size limit still apply.
+        let mut purge_index = snapshot_index.saturating_sub(retained_entries);
+        if let Some(match_index) = lowest_match_index(consensus) {
+            purge_index = purge_index.min(match_index);
+        }
 
         // An error means that the core has stopped, which `spawn_monitor` handles.
         if applied.saturating_sub(snapshot_index) >= snapshot_interval {
@@ -96,4 +102,16 @@ impl Compactor {
             let _ = consensus.raft.trigger().purge_log(purge_index).await;
         }
     }
+}
+
+/// Returns the last index that all reachable followers have, or `None` if this member has no such
+/// followers.
+fn lowest_match_index(consensus: &Consensus) -> Option<u64> {
+    let match_indexes = consensus.match_indexes();
+    let mut followers = consensus.member_states();
+    followers.retain(|state| {
+        state.reachable && !state.is_leader && state.member.raft_id != consensus.raft_id
+    });
+
+    followers.iter().map(|state| *match_indexes.get(&state.member.raft_id).unwrap_or(&0)).min()
 }

@@ -26,6 +26,8 @@ mod power;
 mod recovery;
 mod reverted;
 mod rotation;
+#[cfg(feature = "simulation")]
+mod timing;
 
 const KEY: [u8; 32] = [9; 32];
 
@@ -36,6 +38,8 @@ struct TestNetwork {
     partitioned: Mutex<HashSet<u64>>,
     /// Sources and targets between which only the existing connections work.
     firewalled: Mutex<HashSet<(u64, u64)>>,
+    /// Duration of the transfer of a snapshot.
+    snapshot_delay: Mutex<Duration>,
 }
 
 struct TestTransport {
@@ -86,6 +90,8 @@ impl Transport for TestTransport {
     ) -> ResponseFuture<'a> {
         Box::pin(async move {
             let replica = self.connect(target)?;
+            let delay = *self.network.snapshot_delay.lock();
+            sleep(delay).await;
             replica.handle_snapshot(chunks).await.map_err(|e| transport_error(target, &e))
         })
     }
@@ -190,17 +196,6 @@ impl Drop for TestCluster {
         // Break the reference cycle between the replicas and the network.
         self.network.replicas.lock().clear();
     }
-}
-
-/// Returns the configuration of a replica that uses only tokio's clock.
-#[cfg(feature = "simulation")]
-fn simulated_config(
-    id: u64,
-    sync_time: Duration,
-    cpu: crate::simulation::SimulatedCpu,
-) -> ReplicaConfig {
-    let disk = crate::simulation::SimulatedDisk::new(Box::new(move || sync_time));
-    test_config(Path::new(""), id).with_simulation(disk, cpu)
 }
 
 /// Waits up to 10 s for a condition.

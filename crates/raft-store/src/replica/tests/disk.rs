@@ -8,8 +8,6 @@ use openraft::testing::log::{StoreBuilder, Suite};
 
 use super::*;
 use crate::raft::Types;
-#[cfg(feature = "simulation")]
-use crate::simulation::SimulatedCpu;
 
 /// Store builder for the openraft conformance suite.
 struct TestStoreBuilder(Backend);
@@ -114,7 +112,7 @@ fn disk_usage(cluster: &TestCluster) -> u64 {
     files.map(|file| file.unwrap().metadata().map_or(0, |m| m.len())).sum()
 }
 
-async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
+pub(super) async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
     for n in 0..count {
         let put = |tx: &mut crate::Transaction| {
             let mut object = secret("large");
@@ -128,7 +126,7 @@ async fn overwrite_secret(replica: &Replica, size: usize, count: u8) {
     }
 }
 
-fn log_length(replica: &Replica) -> u64 {
+pub(super) fn log_length(replica: &Replica) -> u64 {
     replica.consensus().unwrap().last_log_index() - replica.0.log.purged_index().unwrap_or(0)
 }
 
@@ -147,30 +145,6 @@ async fn database_reuses_the_space_of_purged_entries() {
         assert!(usage < 3 << 20, "{usage} bytes");
     }
     cluster.stop(&group[0]).await;
-}
-
-/// The writes are so fast that another snapshot is due in every round of compaction.
-#[cfg(feature = "simulation")]
-#[tokio::test(start_paused = true)]
-async fn log_is_purged_during_uninterrupted_writes() {
-    let by_count = (LogLimits { snapshot_interval: 5, retained_entries: 5 }, 64 << 20);
-    let by_size = (LogLimits { snapshot_interval: 10_000, retained_entries: 500 }, 16 << 10);
-
-    for (limits, threshold_bytes) in [by_count, by_size] {
-        let mut config = simulated_config(1, Duration::from_millis(5), SimulatedCpu::default());
-        config.snapshot_threshold_bytes = threshold_bytes;
-        let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
-        let replica = Replica::open(config, transport).await.unwrap();
-        replica.bootstrap(1).await.unwrap();
-        wait_for_leader(std::slice::from_ref(&replica)).await;
-        replica.set_log_limits(limits);
-
-        overwrite_secret(&replica, 4096, 250).await;
-
-        let length = log_length(&replica);
-        assert!(length < 100, "{length} entries with {limits:?}");
-        replica.shutdown().await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -229,24 +203,5 @@ async fn resumes_interrupted_bootstrap() {
     assert!(replica.is_initialized());
     assert_eq!(replica.raft_id(), Some(7));
     write_secret(&replica, "s").await.unwrap();
-    replica.shutdown().await;
-}
-
-#[cfg(feature = "simulation")]
-#[tokio::test(start_paused = true)]
-async fn single_commit_costs_about_one_sync() {
-    const SYNC_TIME: Duration = Duration::from_millis(10);
-    const COMMITS: u32 = 50;
-    let config = simulated_config(1, SYNC_TIME, SimulatedCpu::default());
-    let transport = Arc::new(TestTransport { network: Arc::default(), from: 1 });
-    let replica = Replica::open(config, transport).await.unwrap();
-    replica.bootstrap(1).await.unwrap();
-    wait_for_leader(std::slice::from_ref(&replica)).await;
-    let started = Instant::now();
-    for n in 0..COMMITS {
-        write_secret(&replica, &format!("s{n}")).await.unwrap();
-    }
-    let per_commit = started.elapsed() / COMMITS;
-    assert!((SYNC_TIME..SYNC_TIME * 2).contains(&per_commit), "{per_commit:?} per commit");
     replica.shutdown().await;
 }
