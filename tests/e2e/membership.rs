@@ -3,6 +3,7 @@
 //! and commands are applied exactly once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use support::{Cluster, DEFAULT_TIMEOUT, Outcome, eventually, eventually_within};
 
@@ -300,49 +301,51 @@ fn spare_node_replaces_unreachable_manager() {
 #[ignore = "needs root"]
 fn commands_apply_exactly_once_across_leader_kills() {
     let cluster = Cluster::new(3, 0);
-    let done = AtomicBool::new(false);
+    let has_enough_kills = AtomicBool::new(false);
+    // Ends the clients if a kill fails.
+    let deadline = Instant::now() + DEFAULT_TIMEOUT * 3;
+
+    // On a fast machine, twelve rounds can end before the third kill.
+    let run_client = |node| {
+        let mut round = 0;
+        while round < 12 || !has_enough_kills.load(Ordering::Relaxed) {
+            assert!(round < 12 || Instant::now() < deadline, "too few leaders were killed");
+            create_update_remove(&cluster, node, round);
+            round += 1;
+        }
+    };
+
     std::thread::scope(|scope| {
-        let killer = scope.spawn(|| {
-            let mut killed = 0;
-            while !done.load(Ordering::Relaxed) {
-                let Some(leader) = ["m1", "m2", "m3"].iter().find_map(|m| cluster.leader(m).ok())
-                else {
-                    continue;
-                };
-                cluster.lab().kill(&leader).expect("failed to kill daemon");
-                eventually("a new leader is elected", || {
-                    let followers = ["m1", "m2", "m3"].into_iter().filter(|m| *m != leader);
-                    let mut actual = followers.map(|m| cluster.leader(m));
-                    let next =
-                        actual.find(|actual| actual.as_ref().is_ok_and(|name| *name != leader));
-                    next.unwrap_or_else(|| Err("no leader".into()))
-                });
-                // Restart the daemon, as a service manager would.
-                cluster.lab().start(&leader).expect("failed to start daemon");
-                killed += 1;
-                // Wait for the former leader to rejoin before the next kill.
-                wait_min_managers(&cluster, "m1", 3);
-            }
-            killed
-        });
-        let client_threads: Vec<_> = ["m1", "m2", "m3"]
-            .map(|node| {
-                let cluster = &cluster;
-                scope.spawn(move || (0..12).for_each(|n| create_update_remove(cluster, node, n)))
-            })
-            .into_iter()
-            .collect();
-        let results: Vec<_> = client_threads.into_iter().map(|l| l.join()).collect();
-        done.store(true, Ordering::Relaxed);
-        let killed = killer.join().expect("killer thread panicked");
-        assert!(killed >= 3, "only {killed} leaders were killed");
-        assert!(results.iter().all(Result::is_ok));
+        let clients = ["m1", "m2", "m3"].map(|node| scope.spawn(move || run_client(node)));
+
+        let mut kills = 0;
+        while !clients.iter().all(|client| client.is_finished()) {
+            kill_and_restart_leader(&cluster);
+            kills += 1;
+            has_enough_kills.store(kills >= 3, Ordering::Relaxed);
+        }
     });
+
     assert_eq!(
         cluster.ctl("m1", &["service", "ls", "-q"]).ok(),
         "",
         "all services should have been removed"
     );
+}
+
+/// Kills the leader of three managers, and waits until it has rejoined under its successor.
+fn kill_and_restart_leader(cluster: &Cluster) {
+    let leader = eventually("there is a leader", || cluster.leader("m1"));
+    cluster.lab().kill(&leader).expect("failed to kill daemon");
+
+    let follower = if leader == "m1" { "m2" } else { "m1" };
+    eventually("a new leader is elected", || match cluster.leader(follower)? {
+        name if name == leader => Err("the leader is unchanged".into()),
+        _ => Ok(()),
+    });
+
+    cluster.lab().start(&leader).expect("failed to start daemon");
+    wait_min_managers(cluster, "m1", 3);
 }
 
 /// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe

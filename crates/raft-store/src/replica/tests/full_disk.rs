@@ -195,6 +195,15 @@ async fn follower_with_full_disk_catches_up_later() {
     disk.fill();
     assert_eq!(write_until_rejected(&group[0], 100).await, (100, None));
     let leader = group[0].consensus().unwrap();
+
+    // The leader keeps the entries only until the follower counts as stuck. It then needs a
+    // snapshot.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while group[0].0.log.purged_index() < Some(70) {
+        assert!(Instant::now() < deadline, "the full follower prevents the purge");
+        sleep(Duration::from_millis(10)).await;
+    }
+
     let all_reachable = async || leader.responsive_members().iter().all(|m| m.reachable);
     wait_until("the full follower responds to heartbeats", all_reachable).await;
     assert!(group[2].watch_fatal_error().borrow().is_none());
