@@ -38,8 +38,8 @@ struct TestNetwork {
     partitioned: Mutex<HashSet<u64>>,
     /// Sources and targets between which only the existing connections work.
     firewalled: Mutex<HashSet<(u64, u64)>>,
-    /// Duration of the transfer of a snapshot.
-    snapshot_delay: Mutex<Duration>,
+    /// Snapshots do not arrive while a test holds this lock.
+    snapshot_lock: tokio::sync::Mutex<()>,
 }
 
 struct TestTransport {
@@ -90,8 +90,7 @@ impl Transport for TestTransport {
     ) -> ResponseFuture<'a> {
         Box::pin(async move {
             let replica = self.connect(target)?;
-            let delay = *self.network.snapshot_delay.lock();
-            sleep(delay).await;
+            drop(self.network.snapshot_lock.lock().await);
             replica.handle_snapshot(chunks).await.map_err(|e| transport_error(target, &e))
         })
     }

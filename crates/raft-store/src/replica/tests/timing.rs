@@ -82,10 +82,11 @@ async fn follower_catches_up_after_a_slow_snapshot_during_writes() {
     overwrite_secret(leader, 16, 100).await;
     wait_until("the log is purged", async || log_length(leader) <= 15).await;
 
-    *cluster.network.snapshot_delay.lock() = Duration::from_secs(1);
+    // A snapshot arrives only between two rounds of writes.
     cluster.heal(3);
-    for _ in 0..2 {
-        overwrite_secret(leader, 16, 250).await;
+    for _ in 0..5 {
+        let _guard = cluster.network.snapshot_lock.lock().await;
+        overwrite_secret(leader, 16, 100).await;
     }
 
     let last_index = |replica: &Replica| replica.consensus().unwrap().last_log_index();
