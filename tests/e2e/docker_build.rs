@@ -255,6 +255,35 @@ fn builds_are_reproducible_with_source_date_epoch(docker: &Docker) {
 
 #[test]
 #[ignore = "needs root, docker"]
+fn build_that_is_canceled_at_any_time_leaves_nothing() {
+    let docker = Docker::start();
+    // These steps spend nearly all their time in the creation, start and removal of containers.
+    let dockerfile = format!("FROM busybox\n{}RUN sleep 1000\n", "RUN true\n".repeat(20));
+    docker.write_files(&[("app/Dockerfile", &dockerfile)]);
+
+    for delay_ms in (0..100).step_by(4) {
+        let line = format!(
+            ": >output; \"$program\" build --no-cache app >output 2>&1 & \
+             timeout 60 sh -c 'until grep -q RUN output; do sleep 0.01; done' && \
+             sleep 0.{delay_ms:03} && kill -9 $!"
+        );
+        docker.run(&line).ok();
+    }
+
+    let containers = docker.cluster.state_dir("m1").join("containers");
+    let list = format!("find {} /run/swarmd/net/net/sandbox -mindepth 1", containers.display());
+    eventually("the containers and their namespaces are removed", || {
+        let found = docker.cluster.run_on_host("m1", &list);
+        if found.code == Some(0) && found.stdout.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs root, docker"]
 fn swarmctl_build_keeps_secrets_out_of_image() {
     let docker = Docker::start();
     let dockerfile = "FROM busybox\n\

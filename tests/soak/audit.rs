@@ -39,7 +39,7 @@ pub fn check(run: &Run, baseline: &Sample) {
         run.require(Invariant::Cleanup, args, || run.ctl("m1", args));
     }
     run.require(Invariant::Cleanup, "the nodes release their resources", || {
-        let residues = find_residues(baseline, &usage::measure_all(run));
+        let residues = find_residues(run, baseline, &usage::measure_all(run));
         if residues.is_empty() { Ok(()) } else { Err(residues.join("; ")) }
     });
 
@@ -59,7 +59,7 @@ pub fn check(run: &Run, baseline: &Sample) {
     }
 }
 
-fn find_residues(baseline: &Sample, current: &Sample) -> Vec<String> {
+fn find_residues(run: &Run, baseline: &Sample, current: &Sample) -> Vec<String> {
     let mut residues = Vec::new();
     for (node, before) in &baseline.nodes {
         let Some(after) = current.nodes.get(node) else {
@@ -72,6 +72,10 @@ fn find_residues(baseline: &Sample, current: &Sample) -> Vec<String> {
             if after > before + allowed {
                 residues.push(format!("{node}: {resource:?} {before} to {after}"));
             }
+        }
+        if after[&Resource::Mounts] > before[&Resource::Mounts] {
+            let mounts = run.cluster.run_on_host(node, "findmnt -lno TARGET | grep swarm").stdout;
+            residues.push(format!("{node} has the mounts {mounts}"));
         }
     }
     residues

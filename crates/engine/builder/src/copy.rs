@@ -202,7 +202,7 @@ impl Stage {
             let context = format!("open {}", node.path.display());
             let archive = node.open().map_err(BuildError::io(context))?;
             let dir = self.session.images().create_temp_dir()?;
-            self.session.images().unpack(archive, dir.path(), true).await?;
+            let dir = self.session.images().unpack(archive, dir, true).await?;
 
             let root = Tree::new(vec![dir.path().to_owned()]).root();
             temp_dirs.push(dir);

@@ -51,6 +51,7 @@ mod session;
 mod source_tree;
 mod sources;
 mod stage;
+mod step_container;
 mod usage;
 mod variables;
 

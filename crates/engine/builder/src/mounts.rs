@@ -48,9 +48,9 @@ pub(crate) struct RunMounts {
     pub secret_env: SecretEnv,
     /// Paths that exist only as mount points.
     pub mount_points: Vec<PathBuf>,
-    /// Kept alive until the command exits.
+    /// Kept alive until the container is removed.
     _dirs: Vec<TempDir>,
-    _locks: Vec<OwnedMutexGuard<()>>,
+    pub locks: Vec<OwnedMutexGuard<()>>,
     /// Tasks that forward SSH agent connections.
     _agents: JoinSet<()>,
 }
@@ -168,9 +168,9 @@ impl Stage {
             let entries = entries_for(&node)?;
             entries.write(writer, None).map_err(BuildError::io("copy files for a mount"))
         });
-        let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, &path, true));
+        let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, dir, true));
         write_result??;
-        unpack_result?;
+        let dir = unpack_result?;
 
         mounts._dirs.push(dir);
         Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
@@ -193,9 +193,9 @@ impl Stage {
         let lock = builder.named_lock(&name);
         match spec.sharing {
             Sharing::Shared => {}
-            Sharing::Locked => mounts._locks.push(lock.lock_owned().await),
+            Sharing::Locked => mounts.locks.push(lock.lock_owned().await),
             Sharing::Private => match lock.try_lock_owned() {
-                Ok(lock) => mounts._locks.push(lock),
+                Ok(lock) => mounts.locks.push(lock),
                 // Another build is using the cache, so start with an empty directory.
                 Err(_) => {
                     let dir = self.session.images().create_temp_dir()?;

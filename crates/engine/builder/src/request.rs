@@ -228,7 +228,7 @@ impl Context {
         archive: impl std::io::Read + Send + 'static,
     ) -> Result<Self> {
         let dir = images.create_temp_dir()?;
-        images.unpack(archive, dir.path(), false).await?;
+        let dir = images.unpack(archive, dir, false).await?;
         // Use a standard mode for the root, regardless of its mode on the client.
         std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755))
             .map_err(BuildError::io("set permissions of the build context"))?;

@@ -1,10 +1,9 @@
 //! The `RUN` instruction, which executes a command in a new container.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use swarm_dockerfile::{Command, Heredoc, Run};
-use swarm_engine::{ContainerSpec, LogLimits, RemoveVolumes, Rootfs, SecretFile};
+use swarm_engine::{ContainerSpec, LogLimits, Rootfs, SecretFile};
 use swarm_image::{ImageConfig, Layer};
 use swarm_standalone::host_config::{ContainerSettings, NetworkMode};
 use zeroize::Zeroizing;
@@ -17,8 +16,8 @@ use crate::error::{BuildError, Result};
 use crate::events::EventKind;
 use crate::mounts::RunMounts;
 use crate::restriction::StackRestriction;
-use crate::session::BuildSession;
 use crate::stage::Stage;
+use crate::step_container::StepContainer;
 
 /// Default hostname. The container ID would make builds non-reproducible.
 const HOSTNAME: &str = "build";
@@ -170,16 +169,14 @@ impl Stage {
         settings: ContainerSettings,
         mut mounts: RunMounts,
     ) -> Result<Option<Layer>> {
-        let containers = &self.session.builder.containers;
         let engine = &self.session.builder.engine;
         let request = &self.session.request;
         let restriction = request.restriction.as_ref();
 
         // This lock is taken after those of the cache mounts, so its holder waits for no other.
-        let _step_lock = match restriction.map(StackRestriction::step_lock) {
-            Some(name) => Some(self.session.builder.named_lock(&name).lock_owned().await),
-            None => None,
-        };
+        if let Some(name) = restriction.map(StackRestriction::step_lock) {
+            mounts.locks.push(self.session.builder.named_lock(&name).lock_owned().await);
+        }
 
         let command = args.join(" ");
         let spec = ContainerSpec {
@@ -200,14 +197,18 @@ impl Stage {
             ..ContainerSpec::default()
         };
 
-        let id = containers.create_build_step(spec, settings, self.rootfs().await?).await?.id;
-        let container = ContainerGuard { session: self.session.clone(), id: Some(id.clone()) };
+        let files = std::mem::take(&mut mounts.files);
+        let secret_env = std::mem::take(&mut mounts.secret_env);
+        let mount_points = std::mem::take(&mut mounts.mount_points);
+
+        let rootfs = self.rootfs().await?;
+        let container =
+            StepContainer::create(self.session.clone(), spec, settings, rootfs, mounts).await?;
+        let id = container.id().to_owned();
         self.progress.emit(EventKind::ContainerCreated(id.clone())).await;
 
         let attached = engine.attach(&id).await?;
-        let files = std::mem::take(&mut mounts.files);
-        let secret_env = std::mem::take(&mut mounts.secret_env);
-        containers.start_with_secrets(&id, files, secret_env).await?;
+        let container = container.start(files, secret_env).await?;
         if let Some((mut output, _)) = attached.wait_for_start().await {
             while let Some((stream, bytes)) = output.next().await {
                 self.progress.emit(EventKind::Output(stream, bytes)).await;
@@ -222,7 +223,6 @@ impl Stage {
 
         let parents = &self.state.layers;
         let max_mtime = self.session.source_date_epoch;
-        let mount_points = std::mem::take(&mut mounts.mount_points);
         let layer =
             engine.commit_layer(&id, parents, &self.session.lease, mount_points, max_mtime).await?;
         self.release(container, status.code).await?;
@@ -244,47 +244,17 @@ impl Stage {
     }
 
     /// Removes a container that has exited with `code`, unless the client wants to keep it.
-    async fn release(&self, mut container: ContainerGuard, code: i32) -> Result<()> {
-        let Some(id) = container.id.clone() else { return Ok(()) };
+    async fn release(&self, container: StepContainer, code: i32) -> Result<()> {
+        let id = container.id().to_owned();
         if self.session.request.dialect.keeps_container(code) {
             // The image retains the container's layers and makes it possible to commit the
             // container.
             self.session.builder.engine.set_image(&id, self.store_image().await?).await?;
-            container.id = None;
+            container.keep();
         } else {
             container.remove().await?;
             self.progress.emit(EventKind::ContainerRemoved(id)).await;
         }
         Ok(())
-    }
-}
-
-/// Removes the container on drop, for example if the build is canceled.
-struct ContainerGuard {
-    /// Keeps other builds from modifying the contexts that the container mounts.
-    session: Arc<BuildSession>,
-    id: Option<String>,
-}
-
-impl ContainerGuard {
-    async fn remove(mut self) -> Result<()> {
-        let Some(id) = self.id.take() else { return Ok(()) };
-        Ok(self.session.builder.containers.remove(&id, true, RemoveVolumes::Anonymous).await?)
-    }
-}
-
-impl Drop for ContainerGuard {
-    fn drop(&mut self) {
-        let (Some(id), Ok(runtime)) = (self.id.take(), tokio::runtime::Handle::try_current())
-        else {
-            return;
-        };
-        let session = self.session.clone();
-        runtime.spawn(async move {
-            let containers = &session.builder.containers;
-            if let Err(error) = containers.remove(&id, true, RemoveVolumes::Anonymous).await {
-                tracing::warn!(container = id, %error, "failed to remove build container");
-            }
-        });
     }
 }

@@ -63,15 +63,21 @@ impl ImageStore {
     pub async fn unpack(
         &self,
         archive: impl Read + Send + 'static,
-        dir: &Path,
+        dir: TempDir,
         preserve_owners: bool,
-    ) -> Result<()> {
-        let dir = dir.to_owned();
+    ) -> Result<TempDir> {
+        // The thread owns the directory, because it continues to write if the caller is canceled.
         spawn_blocking(move || {
             let context = || "read the archive".to_owned();
             let mut decoded = compression::decompress_any(archive).context(context)?;
-            unpack::unpack_plain(&mut decoded, &dir, entries::MAX_UNPACKED_SIZE, preserve_owners)?;
-            entries::check_trailer(decoded, "archive")
+            unpack::unpack_plain(
+                &mut decoded,
+                dir.path(),
+                entries::MAX_UNPACKED_SIZE,
+                preserve_owners,
+            )?;
+            entries::check_trailer(decoded, "archive")?;
+            Ok(dir)
         })
         .await?
     }

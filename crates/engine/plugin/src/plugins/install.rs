@@ -103,7 +103,7 @@ impl Plugins {
         let name = self.unused_name(name)?;
         self.admit(&name, "", None).await?;
         let dir = self.create_content_dir().await?;
-        self.engine.images().unpack(SyncIoBridge::new(archive), dir.path(), true).await?;
+        let dir = self.engine.images().unpack(SyncIoBridge::new(archive), dir, true).await?;
 
         let path = dir.path().to_owned();
         let config = spawn_blocking(move || read_unpacked(&path)).await??;
