@@ -555,6 +555,7 @@ impl Networks {
         last_applied.down_nodes.remove_lost_backends(&mut table, unreachable);
         last_applied.down_nodes.remove_lost_routes(&mut table, assignments, unreachable);
         paths::avoid_unreachable(&mut table, unreachable);
+        last_applied.down_nodes.release_unanswered(&mut table);
 
         // Keys are lost in a reboot. Until the managers send the secret for new ones, a cached
         // network connects only the tasks of this node.

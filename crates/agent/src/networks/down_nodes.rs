@@ -80,6 +80,22 @@ impl DownNodes {
         table.endpoints.dedup_by_key(|endpoint| endpoint.address);
     }
 
+    /// Lets the connections that a down node has not answered select another backend. The managers
+    /// can know of the failure first, because this node does not probe an idle tunnel.
+    ///
+    /// If only the daemon has failed, this costs TCP a retransmission, and UDP its first reply.
+    pub fn release_unanswered(&self, table: &mut NetworkTable) {
+        for peer in table.peers.iter().filter(|peer| self.0.contains_key(&peer.id)) {
+            for endpoint in table.endpoints.iter().filter(|e| e.node_address == peer.node_address) {
+                let address = endpoint.address;
+                let is_last_resort = table.vips.iter().any(|vip| vip.backends.contains(&address));
+                if !is_last_resort {
+                    table.unreachable.insert(address);
+                }
+            }
+        }
+    }
+
     /// Removes the backends on nodes that are both down and `unreachable`, even the last one, so that
     /// new connections fail instead of timing out.
     pub fn remove_lost_backends(&self, table: &mut NetworkTable, unreachable: &BTreeSet<String>) {
@@ -206,6 +222,24 @@ mod tests {
         down.update(&fixture().0, end);
         down.update(&assignments, end);
         assert_eq!(down.next_deadline(), Some(end + GRACE_PERIOD), "a second failure");
+    }
+
+    #[test]
+    fn unanswered_connections_leave_a_down_node_unless_it_has_the_last_resort() {
+        let (healthy, network) = fixture();
+        let failed = after_failure();
+        let backend = Ipv4Addr::new(10, 0, 1, 6);
+        let mut down = DownNodes::default();
+        down.update(&failed, Instant::now());
+
+        let mut last_resort = network_table(&healthy, &network, Id::new("n1")).unwrap();
+        down.release_unanswered(&mut last_resort);
+        assert!(!last_resort.unreachable.contains(&backend));
+
+        let mut replaced = network_table(&failed, &network, Id::new("n1")).unwrap();
+        down.keep_routes(&mut replaced, &last_resort, &failed, &BTreeSet::new());
+        down.release_unanswered(&mut replaced);
+        assert!(replaced.unreachable.contains(&backend));
     }
 
     #[test]

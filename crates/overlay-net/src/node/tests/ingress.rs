@@ -46,6 +46,32 @@ fn connect_from(from: (Ipv4Addr, u16), to: (Ipv4Addr, u16)) -> std::io::Result<T
     Ok(stream)
 }
 
+/// Unlike those of a virtual IP, these flows are in a conntrack zone.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn unanswered_flow_of_a_published_port_leaves_an_unreachable_backend() {
+    let cluster = TestCluster::new(2).await;
+    let endpoints = [(1, 11), (1, 12)];
+    cluster.apply(9, &endpoints, with_ingress_backends(&[11])).await;
+    publish(&cluster, &tcp_and_udp_ports()).await;
+
+    let first = cluster.create_container(1, 9, 11, vec![]).await;
+    let _silent =
+        first.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 53))).await.unwrap().unwrap();
+    let second = cluster.create_container(1, 9, 12, vec![]).await;
+    serve_udp(&second, 53, "12").await;
+
+    let socket = connect_udp(&cluster.client, (underlay_address(0), 5353)).await;
+    udp_round_trip(&socket).expect_err("the first backend should not respond");
+
+    let mut table = cluster.table(9, 0, &endpoints);
+    with_ingress_backends(&[12])(&mut table);
+    table.unreachable = BTreeSet::from([address(9, 11)]);
+    cluster.hosts[0].net.apply(table).await.unwrap();
+
+    assert!(udp_round_trip(&socket).unwrap().starts_with("12 "));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn same_client_port_via_two_nodes_stays_distinct() {
