@@ -84,6 +84,7 @@ fn stacks_follow_repositories_over_http_and_ssh() {
             polling_survives_broken_commit_force_push_and_outage,
             rollback_suspends_and_drift_is_repaired,
             ssh_repository_is_built,
+            lost_image_is_rebuilt,
             directory_of_repository_is_mounted,
             hostile_repository_changes_nothing,
         ]
@@ -153,6 +154,47 @@ fn ssh_repository_is_built(f: &Fixture) {
     f.ctl(&follow("known_hosts", "-d")).ok();
     f.wait_state("m1", "app", "synced", &commit);
     f.cluster.wait_logged("m1", "app_web", "built from git");
+}
+
+fn lost_image_is_rebuilt(f: &Fixture) {
+    let push = |version: u32| {
+        f.git.write("lost/Dockerfile", &format!("FROM busybox\nRUN echo version {version} >/text"));
+        let compose = format!(
+            "services:
+  web:
+    build: .
+    init: true
+    command: sh -c 'cat /text; exec sleep 1000'
+    deploy:
+      placement: {{constraints: [node.labels.lost{version}==yes]}}
+      restart_policy: {{delay: 1s}}
+      update_config: {{failure_action: rollback}}
+"
+        );
+        f.git.push("lost", &compose)
+    };
+    push(1);
+    f.ctl(&f.follow("lost", "-d --interval 1s --credentials git")).ok();
+
+    // The first deployment fails, and the update is rolled back.
+    lose_image_and_wait_for_task(f, 1);
+    let commit = push(2);
+    lose_image_and_wait_for_task(f, 2);
+    f.wait_state("m1", "lost", "synced", &commit);
+}
+
+/// Removes the only copy of the image while a constraint delays the task.
+fn lose_image_and_wait_for_task(f: &Fixture, version: u32) {
+    let label = format!("lost{version}");
+    eventually("the commit is applied", || {
+        let service = f.ctl("service inspect lost_web").stdout;
+        if service.contains(&label) { Ok(()) } else { Err(service) }
+    });
+
+    let id = f.ctl("image inspect -f {{.Id}} lost/web:swarm-build").ok();
+    f.ctl(&format!("image rm --force {id}")).ok();
+    f.ctl(&format!("node update --label-add {label}=yes m1")).ok();
+    f.cluster.wait_logged("m1", "lost_web", &format!("version {version}"));
 }
 
 fn directory_of_repository_is_mounted(f: &Fixture) {

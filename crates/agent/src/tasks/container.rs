@@ -157,6 +157,8 @@ struct ContainerController {
     host_ports: Mutex<Vec<PortConfig>>,
     /// Progress of the image fetch, the wait for volumes and the post-start hooks.
     progress: watch::Sender<String>,
+    /// Whether the last fetch found no source for an image.
+    image_unavailable: AtomicBool,
     /// Whether the task waits only for a move or restore of its volumes to be committed.
     awaiting_volumes: AtomicBool,
     /// Whether a post-start hook has yet to succeed.
@@ -180,6 +182,7 @@ impl ContainerController {
             networks: Mutex::new(desired_networks(task)),
             host_ports: Mutex::new(host_ports.unwrap_or_default()),
             progress: watch::Sender::default(),
+            image_unavailable: AtomicBool::default(),
             awaiting_volumes: AtomicBool::default(),
             post_start_pending: has_post_start.into(),
             created_volumes: Mutex::default(),
@@ -380,6 +383,10 @@ impl Controller for ContainerController {
 
     fn progress(&self) -> watch::Receiver<String> {
         self.progress.subscribe()
+    }
+
+    fn is_image_unavailable(&self) -> bool {
+        self.image_unavailable.load(Ordering::SeqCst)
     }
 
     fn is_awaiting_volumes(&self) -> bool {

@@ -72,6 +72,10 @@ pub trait Controller: Send + Sync + 'static {
     fn has_lost_lease(&self) -> bool {
         false
     }
+    /// Returns whether a step failed because no registry and no other node supplied an image.
+    fn is_image_unavailable(&self) -> bool {
+        false
+    }
     /// Waits for assignments, and returns whether they arrived in time.
     fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move { true })

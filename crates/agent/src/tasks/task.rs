@@ -580,6 +580,7 @@ impl TaskActor {
         if state == TaskState::Failed {
             self.controller.observe_failure().await;
         }
+        self.status.image_unavailable = self.controller.is_image_unavailable();
         self.status.err = error.clone();
         self.transition(state, &error).await;
     }

@@ -1,5 +1,5 @@
-//! Syncs each followed stack that is not suspended: on request, when its credentials change, and
-//! after its poll interval.
+//! Syncs each followed stack that is not suspended: when its [`Trigger`] changes, and after its poll
+//! interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Controller for SyncController {
         };
 
         let is_settled = matches!(target.status.state(), SyncState::Synced | SyncState::Failed);
-        if !is_settled || plan::has_open_request(&target.follow) {
+        if !is_settled || target.rebuild.is_some() || plan::has_open_request(&target.follow) {
             return Duration::ZERO;
         }
         schedule::first_delay(target.spec.poll_interval(), rand::random())

@@ -19,6 +19,7 @@ mod follow;
 mod metrics;
 mod plan;
 mod problems;
+mod rebuild;
 mod registry_auth;
 mod rpc;
 mod schedule;

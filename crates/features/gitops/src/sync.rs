@@ -21,6 +21,7 @@ use tonic::Code;
 
 use crate::ClientFactory;
 use crate::plan::{self, Step};
+use crate::rebuild::Rebuild;
 use crate::registry_auth::{InvalidRegistryAuth, RegistryLogins};
 use crate::source::StackSource;
 use crate::target::Target;
@@ -61,7 +62,9 @@ impl Failure {
                 // A full disk or a failed helper process on the leader is not the commit's fault.
                 let is_leader_fault =
                     matches!(status.code(), Code::ResourceExhausted | Code::Internal);
-                error.is_transient() || is_leader_fault || lacks_evidence(status)
+                // Someone has changed the stack during a rebuild, so the next sync decides again.
+                let is_outdated = ErrorReason::from_status(status) == ErrorReason::StackChanged;
+                error.is_transient() || is_leader_fault || is_outdated || lacks_evidence(status)
             }
             Self::Deploy(error) => error.is_transient(),
             Self::BuildWithoutSpace(_) => true,
@@ -171,12 +174,13 @@ impl Run<'_> {
         self.attempt.commit = self.syncer.source.resolve(&repository).await?;
 
         let step = plan::next_step(follow, &self.attempt.commit);
-        if step == Step::Deploy || self.needs_repair().await? {
+        let rebuild = self.target.rebuild.as_ref().filter(|_| step != Step::Deploy);
+        if step == Step::Deploy || rebuild.is_some() || self.needs_repair().await? {
             // The retries of one outage do not change the status.
             if plan::should_report_outage(follow, &self.attempt.commit) {
                 self.report(SyncOutcome::Started, "").await.map_err(Failure::Status)?;
             }
-            self.deploy(&repository).await?;
+            self.deploy(&repository, rebuild).await?;
         } else if step == Step::Confirm {
             self.report(SyncOutcome::Unchanged, "").await.map_err(Failure::Status)?;
         }
@@ -214,7 +218,12 @@ impl Run<'_> {
         Ok(!services.iter().any(|service| is_rolled_back_since(service, applied_at)))
     }
 
-    async fn deploy(&self, repository: &Repository) -> Result<(), Failure> {
+    /// Deploys the commit. `rebuild` is set if the only reason for that is a lost image.
+    async fn deploy(
+        &self,
+        repository: &Repository,
+        rebuild: Option<&Rebuild>,
+    ) -> Result<(), Failure> {
         let Target { name, spec, .. } = self.target;
         let commit = &self.attempt.commit;
         let Syncer { source, admin, builds: build_slots, .. } = self.syncer;
@@ -265,6 +274,11 @@ impl Run<'_> {
 
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });
+        if let Some(rebuild) = rebuild {
+            tracing::warn!(stack = name, commit, "a built image was lost; deploying it again");
+            prepared.request.expected_state.clone_from(&rebuild.stack_state);
+        }
+
         let revision = StackChange::Deploy(prepared.request).commit(&self.client).await?.revision;
         tracing::info!(stack = name, commit, revision, "applied commit");
         Ok(())

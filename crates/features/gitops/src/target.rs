@@ -8,6 +8,8 @@ use swarm_api::{
 use swarm_control::policy;
 use swarm_raft_store::View;
 
+use crate::rebuild::{self, Rebuild};
+
 /// A followed stack at one version of the store.
 pub struct Target {
     pub name: String,
@@ -19,6 +21,7 @@ pub struct Target {
     pub status: FollowStatus,
     pub credentials: Option<Secret>,
     pub registry_auth: Option<Secret>,
+    pub rebuild: Option<Rebuild>,
 }
 
 impl Target {
@@ -34,6 +37,7 @@ impl Target {
             status: follow.status.clone().unwrap_or_default(),
             credentials: credentials(view, &follow).cloned(),
             registry_auth: secret(view, &follow.spec.as_ref()?.registry_auth_secret).cloned(),
+            rebuild: rebuild::plan(view, stack),
             follow,
         })
     }
@@ -46,11 +50,13 @@ impl Target {
     }
 }
 
-/// The state whose change starts a sync: a request, or a rotation of the credentials.
+/// The state whose change starts a sync: a request, a rotation of the credentials, or the failure
+/// of a revision, whose image may have to be rebuilt.
 #[derive(Clone, PartialEq)]
 pub struct Trigger {
     requests: u64,
     credentials_id: Option<String>,
+    last_failed_revision: Option<u64>,
 }
 
 impl Trigger {
@@ -58,7 +64,9 @@ impl Trigger {
     pub fn read(view: &View, stack: &Stack) -> Option<Self> {
         let follow = active_follow(stack)?;
         let credentials_id = credentials(view, follow).map(|secret| secret.id.clone());
-        Some(Self { requests: follow.requests, credentials_id })
+        let failed = stack.revisions.iter().rfind(|revision| revision.result().is_failure());
+        let last_failed_revision = failed.map(|revision| revision.number);
+        Some(Self { requests: follow.requests, credentials_id, last_failed_revision })
     }
 }
 

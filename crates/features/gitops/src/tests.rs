@@ -7,7 +7,7 @@ use swarm_control::testing::*;
 use swarm_control::{ControlContext, stack as handlers};
 use swarm_rpc::prelude::*;
 
-use crate::follow;
+use crate::{follow, rebuild};
 
 fn repository() -> FollowSpec {
     FollowSpec { url: "https://example.com/shop.git".into(), ..FollowSpec::default() }
@@ -102,6 +102,117 @@ async fn only_the_controller_claims_a_commit_and_other_changes_are_drift() {
     assert!(!get(&root).await.drifted);
     remove(&root).await.unwrap();
     assert!(names::<Stack>(&root).is_empty());
+}
+
+/// Applies a commit with `image`, whose revision fails with a rejected task.
+async fn apply_with_rejected_task(image: &str, image_unavailable: bool) -> ControlContext {
+    let root = test_context().await;
+    follow(&root, repository()).await.unwrap();
+    let image = format!("{image}@{}", digest('a'));
+    let spec = shop_with(|stack| container(web(stack)).image = image);
+    finish(&begin(&root, "a"), spec).await.unwrap();
+
+    let service = stored::<Service>(&root, "shop_web");
+    let state = TaskState::Rejected.into();
+    let task = Task {
+        id: "task".into(),
+        service_id: service.id.clone(),
+        spec: service.task_spec().cloned().map(Into::into),
+        status: Some(TaskStatus { state, image_unavailable, ..TaskStatus::default() }),
+        ..Task::default()
+    };
+    root.store.transact(root.clock.now(), |tx| tx.create(task.clone())).await.unwrap();
+
+    set_result(&root, DeployResult::Failed).await;
+    root
+}
+
+async fn apply_with_lost_image() -> ControlContext {
+    apply_with_rejected_task("shop/web:swarm-build", true).await
+}
+
+/// Returns the web service to `spec`, as the orchestrator does after a failed update.
+async fn roll_back_web(root: &ControlContext, spec: Option<ServiceSpec>) {
+    volumes::edit(root, &stored::<Service>(root, "shop_web").id, |service: &mut Service| {
+        let failed = std::mem::replace(&mut service.spec, spec.clone());
+        let outcome = Some(DeployOutcome::new(DeployResult::RolledBack));
+        service.history.push(Revision { spec: failed, outcome, ..Revision::default() });
+        service.update_status.get_or_insert_default().set_state(UpdateState::RollbackCompleted);
+    })
+    .await;
+}
+
+async fn set_result(root: &ControlContext, result: DeployResult) {
+    volumes::edit(root, &stored::<Stack>(root, "shop").id, |stack: &mut Stack| {
+        stack.revisions[0].outcome = Some(DeployOutcome::new(result));
+    })
+    .await;
+}
+
+fn may_rebuild(root: &ControlContext) -> bool {
+    rebuild::plan(&root.store.view(), &stored(root, "shop")).is_some()
+}
+
+#[tokio::test]
+async fn only_a_built_image_that_was_unavailable_is_rebuilt() {
+    for (image, image_unavailable, expected) in [
+        ("shop/web:swarm-build", true, true),
+        ("shop/web:swarm-build", false, false),
+        ("shop/web:1", true, false),
+        ("registry.example.com/shop/web:swarm-build", true, false),
+    ] {
+        let root = apply_with_rejected_task(image, image_unavailable).await;
+        assert_eq!(may_rebuild(&root), expected, "{image} {image_unavailable}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_rollback_of_the_commit_itself_permits_a_rebuild() {
+    let root = apply_with_lost_image().await;
+    let mut previous = stored::<Service>(&root, "shop_web").spec;
+    container(previous.as_mut().unwrap()).image = "previous:1".into();
+    roll_back_web(&root, previous).await;
+    assert!(may_rebuild(&root));
+
+    edit_web(&root, |web| container(web).image = "hotfix:1".into()).await;
+    let hotfix = stored::<Service>(&root, "shop_web").spec;
+    edit_web(&root, |web| container(web).image = "hotfix:2".into()).await;
+    roll_back_web(&root, hotfix).await;
+    assert!(!may_rebuild(&root));
+}
+
+#[tokio::test]
+async fn rebuild_does_not_undo_a_manual_change() {
+    let root = apply_with_lost_image().await;
+    edit_web(&root, |web| container(web).image = "hotfix:1".into()).await;
+    assert!(!may_rebuild(&root));
+
+    set_result(&root, DeployResult::RolledBack).await;
+    assert!(!may_rebuild(&root));
+}
+
+#[tokio::test]
+async fn revision_that_has_recovered_is_not_rebuilt() {
+    let root = apply_with_lost_image().await;
+    set_result(&root, DeployResult::Succeeded).await;
+    assert!(!may_rebuild(&root));
+}
+
+#[tokio::test]
+async fn failed_rebuild_is_repeated_only_after_a_temporary_error() {
+    let root = apply_with_lost_image().await;
+    for (outcome, expected) in [(SyncOutcome::Interrupted, true), (SyncOutcome::Rejected, false)] {
+        let (controller, attempt) = begin(&root, "a");
+        let request = ReportStackSyncRequest {
+            stack: "shop".into(),
+            attempt: Some(attempt),
+            outcome: outcome.into(),
+            error: "the build has failed".into(),
+        };
+        follow::report(&controller, request).await.unwrap();
+
+        assert_eq!(may_rebuild(&root), expected, "{outcome:?}");
+    }
 }
 
 #[tokio::test]

@@ -30,6 +30,9 @@ pub enum ApiError {
     /// The current state of another object prevents the operation.
     #[error("{0}")]
     Conflict(String),
+    /// The named stack no longer has the state that the request expects.
+    #[error("stack {0} has changed since the preview: preview the changes again")]
+    StackChanged(String),
     /// The feature is not supported.
     #[error("{0}")]
     Unsupported(String),
@@ -131,6 +134,9 @@ impl From<ApiError> for Status {
             ApiError::NotFound(_) => Self::not_found(message),
             ApiError::AlreadyExists(_) => Self::already_exists(message),
             ApiError::Conflict(_) => Self::failed_precondition(message),
+            ApiError::StackChanged(_) => {
+                ErrorReason::StackChanged.status(Code::FailedPrecondition, message, "")
+            }
             ApiError::Unsupported(_) => Self::unimplemented(message),
             ApiError::Denied(_) => Self::permission_denied(message),
             ApiError::Untrusted(_, violation) => {

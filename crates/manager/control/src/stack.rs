@@ -24,7 +24,7 @@ mod remove;
 pub mod revision;
 mod rotate;
 mod rpc;
-mod state;
+pub mod state;
 pub mod sync_status;
 mod update_data;
 mod versions;

@@ -1,6 +1,7 @@
 //! Fetches the images of a task: that of its container and those of its image mounts.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use swarm_engine::spec::{ContainerSpec, MountKind};
 use swarm_image::ImageError;
@@ -40,14 +41,21 @@ impl ContainerController {
         let mut images = BTreeMap::new();
         for reference in references {
             let fetch = self.node.fetcher.ensure_image(&self.task, reference, auth, &self.progress);
-            let local = fetch.await.map_err(|error| match error {
-                FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
-                    self.disk_space_error(&shortage)
-                }
-                other => fatal(other),
-            })?;
+            let local = fetch.await.map_err(|error| self.record_fetch_error(error))?;
             images.insert(reference.to_owned(), local);
         }
         Ok(FetchedImages(images))
+    }
+
+    fn record_fetch_error(&self, error: FetchError) -> StepError {
+        let is_local_fault = matches!(error, FetchError::Store(_));
+        self.image_unavailable.store(!is_local_fault, Ordering::SeqCst);
+
+        match error {
+            FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
+                self.disk_space_error(&shortage)
+            }
+            other => fatal(other),
+        }
     }
 }

@@ -227,7 +227,7 @@ fn of_member(view: &View, declared: &Service, now: UnixTime) -> DeployOutcome {
 
 /// Returns the outcome of the spec before the current one, if it was rolled back automatically.
 /// Scaling the service since then has cleared its update status.
-fn earlier_rollback(service: &Service) -> Option<DeployOutcome> {
+pub(super) fn earlier_rollback(service: &Service) -> Option<DeployOutcome> {
     let outcome = service.history.last()?.outcome.clone();
     outcome.filter(|outcome| outcome.result() == DeployResult::RolledBack)
 }

@@ -19,15 +19,13 @@ pub fn check(view: &View, stack: &str, expected: &str) -> Result<String, ApiErro
     if expected.is_empty() || expected == current {
         return Ok(current);
     }
-    Err(ApiError::Conflict(format!(
-        "stack {stack} has changed since the preview: preview the changes again"
-    )))
+    Err(ApiError::StackChanged(stack.to_owned()))
 }
 
 /// Hashes what an operator of the stack can read, because the hash would let a client test guesses
 /// of other values. A change to such a value creates a new object or a new spec version. Object
 /// versions are unsuitable, because status updates change them.
-fn identify(view: &View, stack: &str) -> String {
+pub fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
 
     let mut parts = Vec::new();
