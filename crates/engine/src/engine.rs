@@ -66,7 +66,7 @@ use std::sync::{Arc, OnceLock};
 use client::ShimCall;
 use operation_lock::OperationLock;
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use shim_binary::ShimBinary;
+use shim_binary::{ShimBinary, ShimSource};
 use swarm_image::{ImageStore, RegistryAccess};
 use tokio::sync::{Notify, broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -113,8 +113,7 @@ struct Inner {
     setting_up: setting_up::SettingUp,
     memory_groups: memory_groups::MemoryGroups,
     events: broadcast::Sender<ContainerEvent>,
-    /// Copy of the shim binary, created when the first container needs it.
-    shim_binary: Mutex<Option<Arc<ShimBinary>>>,
+    shim: ShimSource,
     log_drivers: OnceLock<Arc<dyn LogDrivers>>,
     /// Stops the container monitoring tasks. Containers keep running.
     shutdown: CancellationToken,
@@ -283,6 +282,9 @@ impl Engine {
         let volumes = spawn_blocking(move || VolumeStore::open(dir)).await??;
         let volumes = volumes.with_plugins(Registry::new(config.plugin_dirs.clone()));
 
+        let shim_path = config.shim_path.clone();
+        let shim = spawn_blocking(move || ShimSource::open(shim_path)).await?;
+
         let inner = Inner {
             config,
             cgroups,
@@ -293,13 +295,16 @@ impl Engine {
             setting_up: setting_up::SettingUp::default(),
             memory_groups: memory_groups::MemoryGroups::default(),
             events: broadcast::Sender::new(events::EVENT_BUFFER_SIZE),
-            shim_binary: Mutex::default(),
+            shim,
             log_drivers: OnceLock::new(),
             shutdown: CancellationToken::new(),
         };
         let engine = Self { inner: Arc::new(inner) };
 
         engine.restore().await?;
+        if let Err(error) = engine.remove_interrupted_self_test().await {
+            tracing::warn!(%error, "failed to remove the container of an interrupted self-test");
+        }
         engine.resume_memory_groups();
         engine.volumes().release_stale_plugin_mounts().await?;
         engine.watch_resolv_conf();
@@ -390,15 +395,8 @@ impl Engine {
 
     /// Returns the binary for new shims. The first call performs blocking I/O.
     fn shim_binary(&self) -> Result<Arc<ShimBinary>, EngineError> {
-        let mut cached = self.inner.shim_binary.lock();
-        if let Some(binary) = &*cached {
-            return Ok(binary.clone());
-        }
-
-        let path = &self.inner.config.shim_path;
-        let binary = ShimBinary::copy_from(path)
-            .map_err(EngineError::io(format!("copy the shim {}", path.display())))?;
-        Ok(cached.insert(Arc::new(binary)).clone())
+        let path = self.shim_path().display();
+        self.inner.shim.binary().map_err(EngineError::io(format!("copy the shim {path}")))
     }
 
     /// Returns the container's persistent directory.

@@ -24,10 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 impl Engine {
     /// Runs the host's `true` in a temporary container without a network. Calls must not overlap.
     pub async fn run_self_test(&self) -> Result<(), EngineError> {
-        // A crash may have interrupted an earlier test.
-        if let Ok(leftover) = self.inspect(NAME) {
-            self.remove_test_container(&leftover.id).await?;
-        }
+        self.remove_interrupted_self_test().await?;
 
         let layer = self.inner.config.root.join(LAYER_DIR);
         tokio::fs::create_dir_all(&layer)
@@ -43,6 +40,12 @@ impl Engine {
         };
         let removal = self.remove_test_container(&container.id).await;
         outcome.and(removal)
+    }
+
+    /// Removes the container that a crash or a failed removal has left.
+    pub(super) async fn remove_interrupted_self_test(&self) -> Result<(), EngineError> {
+        let Ok(leftover) = self.inspect(NAME) else { return Ok(()) };
+        self.remove_test_container(&leftover.id).await
     }
 
     async fn run_test_container(&self, id: &str) -> Result<(), EngineError> {

@@ -10,8 +10,10 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -28,6 +30,34 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between remount attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
 
+/// The shim that was installed when the daemon started. An upgrade replaces that file while the old
+/// daemon still runs, and a newer shim need not understand an older daemon.
+pub struct ShimSource {
+    path: PathBuf,
+    /// `None` if the file could not be opened. The first container then tries again.
+    file: Option<File>,
+    /// Created on first use, because it occupies memory.
+    copy: Mutex<Option<Arc<ShimBinary>>>,
+}
+
+impl ShimSource {
+    /// Opens the shim at `path`. Blocking.
+    pub fn open(path: PathBuf) -> Self {
+        Self { file: File::open(&path).ok(), path, copy: Mutex::default() }
+    }
+
+    /// Returns the copy. The first call performs blocking I/O.
+    pub fn binary(&self) -> io::Result<Arc<ShimBinary>> {
+        let mut copy = self.copy.lock();
+        if let Some(binary) = &*copy {
+            return Ok(binary.clone());
+        }
+
+        let path = self.file.as_ref().map_or_else(|| self.path.clone(), descriptor_path);
+        Ok(copy.insert(Arc::new(ShimBinary::copy_from(&path)?)).clone())
+    }
+}
+
 /// A binary that can be executed but not modified.
 #[derive(Debug)]
 pub struct ShimBinary {
@@ -36,7 +66,7 @@ pub struct ShimBinary {
 
 impl ShimBinary {
     /// Copies the binary at `path`.
-    pub fn copy_from(path: &Path) -> io::Result<Self> {
+    fn copy_from(path: &Path) -> io::Result<Self> {
         let mut source = File::open(path)?;
 
         let tmpfs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -57,8 +87,12 @@ impl ShimBinary {
 
     /// Returns a path to the copy that is valid in this process and its children.
     pub fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
+        descriptor_path(&self.file)
     }
+}
+
+fn descriptor_path(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Remounts the filesystem read-only. Retries while it is busy, because processes spawned by other
@@ -102,6 +136,22 @@ mod tests {
         let (copy, host) =
             (std::fs::metadata(&path).unwrap(), std::fs::metadata(original).unwrap());
         assert_ne!((copy.dev(), copy.ino()), (host.dev(), host.ino()));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn upgrade_does_not_replace_the_shim_of_a_running_daemon() {
+        let dir = tempfile::tempdir().unwrap();
+        let installed = dir.path().join("swarmd-shim");
+        std::fs::write(&installed, "old").unwrap();
+        let source = ShimSource::open(installed.clone());
+
+        // Package managers rename the new file into place.
+        let unpacked = dir.path().join("swarmd-shim.new");
+        std::fs::write(&unpacked, "new").unwrap();
+        std::fs::rename(&unpacked, &installed).unwrap();
+
+        assert_eq!(std::fs::read_to_string(source.binary().unwrap().path()).unwrap(), "old");
     }
 
     #[test]

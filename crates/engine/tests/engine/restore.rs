@@ -89,6 +89,19 @@ async fn recreates_container_that_was_never_set_up() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn removes_container_of_an_interrupted_self_test() {
+    let mut node = node().await;
+    let name = "swarmd:self-test".to_owned();
+    node.create(swarm_engine::ContainerSpec { name, ..sh("true") }).await;
+
+    node.reopen().await;
+
+    assert!(node.engine.list().is_empty());
+    assert!(node.cgroups().is_empty());
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn stops_container_with_unresponsive_shim() {
     let node = node().await;
     let container = node.run(sh("sleep 1000")).await;
