@@ -4,7 +4,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use support::{Cluster, Outcome};
+use support::{Cluster, Outcome, binary};
 
 /// Lists the mounts, processes and links that belong to labs on this machine.
 fn lab_artifacts(root: &str) -> String {
@@ -54,6 +54,22 @@ fn up_creates_cluster_and_down_cleans_up() {
     cluster.lab_command("down", &[]).ok();
     let remaining = lab_artifacts(&root);
     assert!(!remaining.contains(&root), "{remaining}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn up_without_capabilities_names_them_and_creates_nothing() {
+    let root = tempfile::tempdir().unwrap();
+    for capability in ["sys_admin", "net_admin"] {
+        let mut up = Command::new("setpriv");
+        up.args(["--inh-caps=-all", &format!("--bounding-set=-{capability}")]);
+        up.arg(binary("swarmctl")).args(["lab", "up"]).env("SWARM_LAB_ROOT", root.path());
+
+        let error = Outcome::run(&mut up).failure();
+
+        assert!(error.contains("CAP_SYS_ADMIN and CAP_NET_ADMIN"), "{error}");
+        assert_eq!(root.path().read_dir().unwrap().count(), 0);
+    }
 }
 
 #[test]

@@ -23,6 +23,12 @@ pub enum LabError {
          create a lab with --driver docker"
     )]
     NotRoot,
+    /// The process runs as root, but is confined.
+    #[error(
+        "labs require the capabilities CAP_SYS_ADMIN and CAP_NET_ADMIN: run this command on the \
+         host or in a privileged container, or create a lab with --driver docker"
+    )]
+    MissingCapabilities,
     /// The user has no directory for the records of Docker labs.
     #[error("failed to find the home directory: set HOME or XDG_STATE_HOME")]
     NoHome,

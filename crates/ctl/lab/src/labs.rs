@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::thread::{CapabilitySet, capabilities};
+
 use crate::daemon;
 use crate::error::LabError;
 use crate::lab::Lab;
@@ -100,9 +102,7 @@ impl Labs {
         progress: ProgressCallback<'_>,
     ) -> Result<Lab, LabError> {
         validate_name(&options.name)?;
-        if !nix::unistd::geteuid().is_root() {
-            return Err(LabError::NotRoot);
-        }
+        check_privileges()?;
 
         fs::create_dir_all(&self.root).map_err(LabError::with_path("create", &self.root))?;
         let layout = self.layout(&options.name)?;
@@ -208,9 +208,7 @@ impl Labs {
         if matches!(self.root.join(name).try_exists(), Ok(false)) {
             return Err(LabError::NoSuchLab(name.to_owned()));
         }
-        if !nix::unistd::geteuid().is_root() {
-            return Err(LabError::NotRoot);
-        }
+        check_privileges()?;
 
         let layout = self.layout(name).map_err(|_| LabError::NoSuchLab(name.to_owned()))?;
         let Some(_guard) = lock::lock_lab(&layout, name, progress)? else {
@@ -234,4 +232,18 @@ impl Labs {
         let is_default = root == Path::new(DEFAULT_ROOT);
         Ok(Layout::new(&root, name, is_default))
     }
+}
+
+/// Fails unless this process can create namespaces, links and mounts.
+fn check_privileges() -> Result<(), LabError> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(LabError::NotRoot);
+    }
+
+    // Root in an ordinary container lacks both.
+    let required = CapabilitySet::SYS_ADMIN | CapabilitySet::NET_ADMIN;
+    if capabilities(None).is_ok_and(|sets| !sets.effective.contains(required)) {
+        return Err(LabError::MissingCapabilities);
+    }
+    Ok(())
 }
