@@ -14,15 +14,7 @@ use crate::setup::python;
 const TESTS_RELEASE: &str = "docker==7.0.0";
 /// Test dependencies. The client library is newer than the tests, because the matching release is
 /// incompatible with the current `requests`.
-const PACKAGES: [&str; 7] = [
-    "docker==7.2.0",
-    "paramiko==5.1.0",
-    "pytest==9.2.0",
-    "pytest-timeout==2.4.0",
-    "requests==2.34.2",
-    "urllib3==2.8.1",
-    "websocket-client==1.9.2",
-];
+const PACKAGES: &str = include_str!("../setup/locks/docker-py.txt");
 /// API version that the tests target.
 const API_VERSION: &str = "1.45";
 /// Timeout per test. The slowest test takes a few seconds.
@@ -34,19 +26,19 @@ pub struct Suite {
 }
 
 impl Suite {
-    /// Downloads the suite into `dir` unless it is already complete.
+    /// Downloads the suite into `dir` unless it is already there, with the same pins.
     pub fn prepare(dir: &Path) -> Result<Self> {
         let suite = Self { dir: dir.to_owned() };
         let ready_marker = dir.join("ready");
-        if ready_marker.exists() {
+        if fs::read_to_string(&ready_marker).is_ok_and(|installed| installed == PACKAGES) {
             return Ok(suite);
         }
 
         if dir.exists() {
-            fs::remove_dir_all(dir).context("failed to clean up after an interrupted run")?;
+            fs::remove_dir_all(dir).context("failed to remove the previous download")?;
         }
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
-        python::create_venv(&suite.venv_dir(), &PACKAGES)?;
+        python::create_venv(&suite.venv_dir(), &Vec::from_iter(PACKAGES.lines()))?;
 
         let fetch = [
             "download",
@@ -66,7 +58,7 @@ impl Suite {
         process::run(unpack.current_dir(dir))?;
 
         // The marker is written last, so that an interrupted download starts over.
-        fs::write(&ready_marker, "")
+        fs::write(&ready_marker, PACKAGES)
             .with_context(|| format!("failed to write {}", ready_marker.display()))?;
         Ok(suite)
     }

@@ -48,7 +48,7 @@ fn install_rattler() -> Result<PathBuf> {
     let python = environment.join("bin/python");
     if !process::succeeds(Command::new(&python).args(["-c", "import rattler"])) {
         let package = format!("py-rattler=={RATTLER_VERSION}");
-        python::create_venv(&environment, &["--no-deps", "--ignore-installed", &package])?;
+        python::create_venv(&environment, &["--ignore-installed", &package])?;
     }
     Ok(python)
 }

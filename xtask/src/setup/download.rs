@@ -115,7 +115,7 @@ impl Download {
                 }
                 Source::HostDebian(package) => apt::download_and_extract(&[package], tree)?,
                 Source::Python(lock) => {
-                    let mut args = vec!["--no-deps", "--no-build-isolation"];
+                    let mut args = vec!["--no-build-isolation"];
                     args.extend(requirements(lock));
                     python::create_venv(tree, &args)?;
                 }

@@ -20,12 +20,13 @@ wheel.extractall(sysconfig.get_path('purelib'), names)
 ";
 
 /// Creates or extends a virtual environment in `dir`. `args` are options of `pip install` and
-/// packages such as `requests==2.34.2`. Installs Python if necessary.
+/// packages such as `requests==2.34.2`. They must include all dependencies, because pip would select
+/// their latest versions. Installs Python if necessary.
 pub fn create_venv(dir: &Path, args: &[&str]) -> Result<()> {
     install_pip()?;
     process::capture(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(dir))?;
     // Python compiles the few modules that are used when it first imports them.
-    process::run(pip(dir).args(["install", "--quiet", "--no-compile"]).args(args))
+    process::run(pip(dir).args(["install", "--quiet", "--no-deps", "--no-compile"]).args(args))
 }
 
 /// Adds one directory of a wheel, such as `ansible==12.3.0`, to a virtual environment.
