@@ -74,8 +74,8 @@ fn prepare_machine(target: &Path) -> Result<()> {
 
     if !facts.is_built {
         let cpus = thread::available_parallelism().map_or(1, usize::from);
-        let minutes = preflight::build_minutes(cpus);
-        println!("The first build takes about {minutes} minutes on this {cpus}-CPU machine.");
+        let [shortest, longest] = preflight::build_minutes(cpus);
+        println!("With {cpus} CPUs, the first build takes {shortest} to {longest} minutes.");
     }
     Ok(())
 }

@@ -6,8 +6,8 @@
 
 const GIB: u64 = 1 << 30;
 
-/// CPU time of a clean build, in seconds.
-const BUILD_CPU_SECONDS: usize = 1000;
+/// CPU time of a clean build in seconds, as measured on a fast and on a slow cloud server.
+const BUILD_CPU_SECONDS: [usize; 2] = [1000, 1800];
 /// Number of CPUs that the dependencies between the crates let the build use, on average.
 const MAX_BUILD_PARALLELISM: usize = 6;
 /// Disk space for a clean build.
@@ -73,9 +73,10 @@ pub fn check(facts: &Facts) -> Report {
     report
 }
 
-/// Returns the expected duration of a clean build, in minutes.
-pub fn build_minutes(cpus: usize) -> usize {
-    (BUILD_CPU_SECONDS / cpus.clamp(1, MAX_BUILD_PARALLELISM)).div_ceil(60)
+/// Returns the shortest and the longest expected duration of a clean build, in minutes.
+pub fn build_minutes(cpus: usize) -> [usize; 2] {
+    let parallelism = cpus.clamp(1, MAX_BUILD_PARALLELISM);
+    BUILD_CPU_SECONDS.map(|seconds| (seconds / parallelism).div_ceil(60))
 }
 
 /// Returns the first missing privilege. Each one also causes the checks after it to fail.
