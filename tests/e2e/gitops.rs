@@ -157,7 +157,7 @@ fn ssh_repository_is_built(f: &Fixture) {
 }
 
 fn lost_image_is_rebuilt(f: &Fixture) {
-    let push = |version: u32| {
+    let push = |version: u32, failure_action: &str| {
         f.git.write("lost/Dockerfile", &format!("FROM busybox\nRUN echo version {version} >/text"));
         let compose = format!(
             "services:
@@ -168,19 +168,21 @@ fn lost_image_is_rebuilt(f: &Fixture) {
     deploy:
       placement: {{constraints: [node.labels.lost{version}==yes]}}
       restart_policy: {{delay: 1s}}
-      update_config: {{failure_action: rollback}}
+      update_config: {{failure_action: {failure_action}}}
 "
         );
         f.git.push("lost", &compose)
     };
-    push(1);
+    push(1, "pause");
     f.ctl(&f.follow("lost", "-d --interval 1s --credentials git")).ok();
 
-    // The first deployment fails, and the update is rolled back.
     lose_image_and_wait_for_task(f, 1);
-    let commit = push(2);
-    lose_image_and_wait_for_task(f, 2);
-    f.wait_state("m1", "lost", "synced", &commit);
+
+    for (version, failure_action) in [(2, "rollback"), (3, "continue")] {
+        let commit = push(version, failure_action);
+        lose_image_and_wait_for_task(f, version);
+        f.wait_state("m1", "lost", "synced", &commit);
+    }
 }
 
 /// Removes the only copy of the image while a constraint delays the task.

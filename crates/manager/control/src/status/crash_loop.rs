@@ -111,7 +111,8 @@ fn find_in_slots<'v, T>(
 /// `tasks` starts with the current task of the slot, followed by older ones.
 fn in_slot<'v>(service: &Service, tasks: &[&'v Task], now: UnixTime) -> Option<CrashLoop<'v>> {
     let current = *tasks.first()?;
-    if !current.should_run() || current.is_completed_job_task() {
+    let is_active = current.should_run() || awaits_next_attempt(service, current);
+    if !is_active || current.is_completed_job_task() {
         return None;
     }
 
@@ -129,6 +130,13 @@ fn in_slot<'v>(service: &Service, tasks: &[&'v Task], now: UnixTime) -> Option<C
     let longest_run = crashed.iter().map(|task| run_time(task, now)).max().unwrap_or_default();
     let is_looping = count >= CRASH_LOOP_FAILURES && !is_stable(current, longest_run, now);
     is_looping.then_some(CrashLoop { last, count })
+}
+
+/// Returns whether an update will replace `newest`. If it continues on failures and the new tasks
+/// are rejected, the old task keeps running, and the slot has no current task between two attempts.
+fn awaits_next_attempt(service: &Service, newest: &Task) -> bool {
+    let state = service.update_state();
+    matches!(state, UpdateState::Updating | UpdateState::RollbackStarted) && has_exited(newest)
 }
 
 fn recurring_crashes(current: &Task, now: UnixTime) -> Option<RecurringCrashes<'_>> {

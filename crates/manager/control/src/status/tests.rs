@@ -152,6 +152,25 @@ async fn expired_leases_do_not_turn_one_crash_into_a_loop() {
 }
 
 #[tokio::test]
+async fn rejected_attempts_of_a_running_update_are_a_loop() {
+    for (state, attempts, is_loop) in [
+        (UpdateState::Updating, 2, false),
+        (UpdateState::Updating, 3, true),
+        (UpdateState::RollbackStarted, 3, true),
+        (UpdateState::UpdateCompleted, 3, false),
+    ] {
+        let update_status = Some(UpdateStatus { state: state.into(), ..UpdateStatus::default() });
+        let service = Service { update_status, ..replicated(RestartCondition::Any, 0) };
+        let rejected = |_| task(1, TaskState::Rejected, TaskState::Shutdown);
+        let history: Vec<Task> = (0..attempts).map(rejected).collect();
+
+        let view = store_with(&service, &history).await.view();
+        let found = crash_loop::find(&view, &service, UnixTime::EPOCH);
+        assert_eq!(found.is_some(), is_loop, "{state:?}, {attempts} attempts");
+    }
+}
+
+#[tokio::test]
 async fn job_follows_run_state_and_is_never_degraded() {
     let mode = ReplicatedJobMode { max_concurrent: 2, total_completions: 2 };
     let mut job = service(service_spec::Mode::ReplicatedJob(mode), RestartPolicy::default());
