@@ -29,8 +29,7 @@ jobs:
       fail-fast: false
       matrix:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
-    # The benchmarks are compared with results from one machine. Set the variable to that runner's label.
-    runs-on: ${{ vars.QUALIFICATION_RUNNER || 'ubuntu-24.04' }}
+    runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
       image: rust:1.95.0-bookworm
@@ -43,6 +42,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          # The benchmarks build an earlier commit.
+          fetch-depth: 0
       - run: cargo xtask qualify --force "$SUITE"
       # The page records the seed that reproduces a failure.
       - uses: actions/upload-artifact@v7

@@ -8,9 +8,10 @@
 //! - [`cluster`], [`failover`], [`churn`]: cases for this project alone.
 //! - [`program`]: cases that are programs of other packages. [`releases`]: the input of one.
 //! - [`netns`], [`memory`]: processes of the machine.
-//! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]:
-//!   `docs/benchmarks.md`.
+//! - [`metric`], [`report`]: results. [`page`], [`chart`]: `docs/benchmarks.md`.
+//! - [`baseline`]: regressions. [`alternation`]: measures a baseline's binaries in the same run.
 
+mod alternation;
 mod baseline;
 mod case;
 mod chart;
@@ -33,10 +34,11 @@ mod service;
 mod stacks;
 mod system;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
+use self::alternation::Build;
 use self::case::{Case, Runner, Settings};
 use self::options::Options;
 use self::peer::{DEFAULT_SCRIPT, Docker};
@@ -67,17 +69,21 @@ pub fn run(args: &[String]) -> Result<()> {
     for path in &options.results {
         report.load(path)?;
     }
-    let result =
-        if options.results.is_empty() { measure(&cases, &options, &mut report) } else { Ok(()) };
+    let result = match &options.baseline_bin_dir {
+        Some(dir) => measure_with_baseline(&cases, &options, dir, &mut report, &mut baseline),
+        None if options.results.is_empty() => measure(&cases, &options, &mut report),
+        None => Ok(()),
+    };
 
-    // The results so far are printed even if a case has failed.
+    // The results of the earlier cases are printed even if one has failed.
     println!("\n{}", report.table());
     result?;
 
     if let Some(path) = &options.save {
         report.save(path)?;
     }
-    if options.baseline.is_some() {
+    if options.baseline.is_some() || options.baseline_bin_dir.is_some() {
+        println!("\nbaseline:\n{}", baseline.table());
         return baseline::check(&report, &baseline);
     }
     if options.publishes() && report.peer().is_some() {
@@ -106,18 +112,62 @@ fn measure(cases: &[&Case], options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
+/// Measures the binaries under test into `report`, and those in `baseline_dir` into `baseline`.
+fn measure_with_baseline(
+    cases: &[&Case],
+    options: &Options,
+    baseline_dir: &Path,
+    report: &mut Report,
+    baseline: &mut Report,
+) -> Result<()> {
+    let baseline_dir = resolve_bin_dir("--baseline-bin-dir", baseline_dir)?;
+    // Such a program is built from the current sources, so it could be compared with itself.
+    if let Some(case) = cases.iter().find(|case| matches!(case.runner, Runner::Program(_))) {
+        bail!("{} does not support --baseline-bin-dir: use --save and --baseline", case.name);
+    }
+
+    setup::tools::install(&["docker", "cli-plugins"])?;
+    let current_dir = prepare_binaries(options)?;
+    ensure!(
+        current_dir.canonicalize()? != baseline_dir,
+        "--baseline-bin-dir has the binaries under test: copy those of the earlier version first"
+    );
+    let mut settings = Settings::new(options, current_dir.clone())?;
+
+    for case in cases {
+        let results = alternation::measure(options.runs_of(case), |build, report| {
+            settings.bin_dir.clone_from(match build {
+                Build::Current => &current_dir,
+                Build::Baseline => &baseline_dir,
+            });
+            println!("bench: {} with {}", case.name, settings.bin_dir.display());
+            measure_subject(case, &settings, report)
+        });
+        let results = results.with_context(|| format!("case {} failed", case.name))?;
+
+        report.append(results.current);
+        baseline.append(results.baseline);
+    }
+    Ok(())
+}
+
 /// Returns the directory of the binaries to measure. Builds the release unless `--bin-dir` is set.
 fn prepare_binaries(options: &Options) -> Result<PathBuf> {
-    if let Some(dir) = &options.bin_dir {
-        ensure!(dir.join("swarmd").is_file(), "--bin-dir {} has no swarmd", dir.display());
-    }
+    let bin_dir = options.bin_dir.as_ref().map(|dir| resolve_bin_dir("--bin-dir", dir));
+    let bin_dir = bin_dir.transpose()?;
     setup::run(setup::Purpose::Bench)?;
 
-    if let Some(dir) = &options.bin_dir {
-        return Ok(dir.canonicalize()?);
+    if let Some(dir) = bin_dir {
+        return Ok(dir);
     }
     workspace::build_release()?;
     Ok(workspace::metadata()?.target_dir.join("release"))
+}
+
+/// Returns the absolute path of the directory that was passed to `flag`.
+fn resolve_bin_dir(flag: &str, dir: &Path) -> Result<PathBuf> {
+    ensure!(dir.join("swarmd").is_file(), "{flag} {} has no swarmd", dir.display());
+    Ok(dir.canonicalize()?)
 }
 
 fn run_case(
@@ -127,26 +177,34 @@ fn run_case(
     mut docker: Option<&mut Docker>,
     report: &mut Report,
 ) -> Result<()> {
+    // The systems take turns, so that a change in the machine's load affects both.
     for _ in 0..options.runs_of(case) {
-        match &case.runner {
-            // The systems take turns, so that a change in the machine's load affects both.
-            Runner::Compared { measure, floor } => {
-                if !options.only_peer {
-                    measure(&mut Swarmd::new(&settings.bin_dir)?, settings, report)?;
-                }
-                if let Some(docker) = docker.as_deref_mut() {
-                    measure(docker, settings, report)?;
-                    docker.down();
-                }
-                if let Some(floor) = floor.filter(|_| !options.only_peer) {
-                    floor(settings, report)?;
-                }
-            }
-            Runner::Own(measure) => {
-                measure(&mut Swarmd::new(&settings.bin_dir)?, settings, report)?;
-            }
-            Runner::Program(program) => program.run(settings, report)?,
+        let Runner::Compared { measure, floor } = &case.runner else {
+            measure_subject(case, settings, report)?;
+            continue;
+        };
+
+        if !options.only_peer {
+            measure_subject(case, settings, report)?;
+        }
+        if let Some(docker) = docker.as_deref_mut() {
+            measure(docker, settings, report)?;
+            docker.down();
+        }
+        if let Some(floor) = floor.filter(|_| !options.only_peer) {
+            floor(settings, report)?;
         }
     }
     Ok(())
+}
+
+/// Runs a case once, with the binaries of `settings`.
+fn measure_subject(case: &Case, settings: &Settings, report: &mut Report) -> Result<()> {
+    match &case.runner {
+        Runner::Compared { measure, .. } => {
+            measure(&mut Swarmd::new(&settings.bin_dir)?, settings, report)
+        }
+        Runner::Own(measure) => measure(&mut Swarmd::new(&settings.bin_dir)?, settings, report),
+        Runner::Program(program) => program.run(settings, report),
+    }
 }

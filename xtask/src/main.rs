@@ -77,7 +77,8 @@ usage: cargo xtask COMMAND
                      Compare speed and memory with Docker, and update docs/benchmarks.md; or
                      run only some of the cases and groups that --list shows (requires root)
                      [--quick] [--runs N] [--bin-dir DIR] [--peer SCRIPT]
-                     [--no-peer | --only-peer] [--save FILE] [--baseline FILE] [--results FILE]
+                     [--no-peer | --only-peer] [--save FILE] [--results FILE]
+                     [--baseline FILE | --baseline-bin-dir DIR]
   chaos [--services N] [--updates N]
                      Run updates under load with partitions and kills (slow)
   conformance FILE…  Compare input parsing and validation with Docker

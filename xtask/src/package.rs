@@ -107,6 +107,14 @@ pub fn build_debian(bin_dir: &Path, output: &Path) -> Result<PathBuf> {
     Ok(package)
 }
 
+/// Replaces `destination` with the files of a Debian package, and returns the directory of its
+/// binaries.
+pub fn extract_debian(file: &Path, destination: &Path) -> Result<PathBuf> {
+    workspace::create_empty_dir(destination)?;
+    process::run(Command::new("dpkg-deb").arg("--extract").args([file, destination]))?;
+    Ok(destination.join("usr/bin"))
+}
+
 /// Writes an executable copy of a binary without its symbols. `objcopy` may have further options.
 pub fn strip(mut objcopy: Command, binary: &Path, stripped: &Path) -> Result<()> {
     process::capture(objcopy.arg("--strip-all").args([binary, stripped]))?;

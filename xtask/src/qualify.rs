@@ -2,9 +2,11 @@
 //! each result at once, so that an interrupted run can be resumed.
 //!
 //! - [`suite`]: the suites and the package that they test.
+//! - [`baseline`]: the earlier version with which the benchmarks compare it.
 //! - [`sources`]: the commit to which a result belongs.
 //! - [`page`]: the results in `docs/qualification.md`, which are the only state.
 
+mod baseline;
 mod page;
 mod sources;
 mod suite;

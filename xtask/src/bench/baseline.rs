@@ -1,4 +1,4 @@
-//! Comparison of benchmark results with a stored baseline.
+//! Comparison of benchmark results with those of a baseline.
 //!
 //! If both were measured against the same peer, the leads over that peer are compared, which mostly
 //! cancels the speed of the machine. Otherwise the values are compared, which requires a baseline
@@ -41,6 +41,11 @@ pub fn check(current: &Report, baseline: &Report) -> Result<()> {
     let count = changes.iter().filter(|change| change.is_regression()).count();
     ensure!(count == 0, "{count} of {} metrics regressed against the baseline", changes.len());
     Ok(())
+}
+
+/// Returns whether a metric of the baseline regressed or is missing.
+pub fn has_regression(current: &Report, baseline: &Report) -> bool {
+    compare(current, baseline).iter().any(Change::is_regression)
 }
 
 fn compare<'a>(current: &Report, baseline: &'a Report) -> Vec<Change<'a>> {

@@ -27,7 +27,10 @@ pub struct Options {
     /// Saved results to use instead of measuring.
     pub results: Vec<PathBuf>,
     pub save: Option<PathBuf>,
+    /// Saved results to compare with.
     pub baseline: Option<PathBuf>,
+    /// Binaries to compare with, which are measured instead of the peer.
+    pub baseline_bin_dir: Option<PathBuf>,
 }
 
 impl Options {
@@ -48,6 +51,7 @@ impl Options {
                 "--results" => options.results.push(value()?.into()),
                 "--save" => options.save = Some(value()?.into()),
                 "--baseline" => options.baseline = Some(value()?.into()),
+                "--baseline-bin-dir" => options.baseline_bin_dir = Some(value()?.into()),
                 name if !name.starts_with('-') => options.cases.push(name.to_owned()),
                 _ => bail!("unexpected argument {flag}: run cargo xtask help"),
             }
@@ -55,11 +59,17 @@ impl Options {
 
         let has_peer = options.peer_script.is_some() || options.only_peer;
         ensure!(!(options.no_peer && has_peer), "--no-peer conflicts with --peer and --only-peer");
+        ensure!(
+            options.baseline_bin_dir.is_none() || !(has_peer || options.baseline.is_some()),
+            "--baseline-bin-dir conflicts with --baseline, --peer and --only-peer"
+        );
+
         let measures = has_peer
             || options.no_peer
             || options.quick
             || options.runs.is_some()
             || options.bin_dir.is_some()
+            || options.baseline_bin_dir.is_some()
             || !options.cases.is_empty();
         ensure!(
             options.results.is_empty() || !measures,
@@ -120,6 +130,9 @@ mod tests {
             ("--fast", "unexpected argument --fast"),
             ("--peer a --no-peer", "--no-peer conflicts"),
             ("--results a --runs 2", "--results conflicts"),
+            ("--results a --baseline-bin-dir b", "--results conflicts"),
+            ("--baseline a --baseline-bin-dir b", "--baseline-bin-dir conflicts"),
+            ("--only-peer --baseline-bin-dir b", "--baseline-bin-dir conflicts"),
         ] {
             let error = parse(line).unwrap_err().to_string();
             assert!(error.starts_with(message), "{line}: {error}");

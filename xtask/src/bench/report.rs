@@ -44,6 +44,11 @@ impl Report {
         self.metrics.push(metric);
     }
 
+    /// Adds the metrics of another report, without printing them again.
+    pub fn append(&mut self, other: Self) {
+        self.metrics.extend(other.metrics);
+    }
+
     /// Adds the metrics of a file that [`Self::save`] wrote. Fails if it has none.
     pub fn load(&mut self, path: &Path) -> Result<()> {
         let name = path.display();

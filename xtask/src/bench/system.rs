@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::memory::{self, MemoryUsage};
 use super::netns::Netns;
@@ -108,6 +108,8 @@ impl Swarmd {
     /// Creates a cluster with the image loaded on every node.
     pub fn up_with_workers(&mut self, managers: usize, workers: usize) -> Result<()> {
         self.down();
+        // `lab up` would extend it, and the images and state of the last run would be measured too.
+        ensure!(self.lab.hosts().is_err(), "failed to remove the lab {}", self.lab.name);
         self.is_up = true;
 
         let managers = managers.to_string();

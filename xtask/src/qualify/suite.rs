@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Result, anyhow};
 
+use super::baseline;
 use crate::client_platform::ClientPlatform;
 use crate::compiler::Compiler;
 use crate::libtest::TestBinary;
@@ -79,10 +80,8 @@ impl Package {
         let target = workspace::metadata()?.target_dir;
         let file = package::build_debian(&target.join("release"), &target.join("qualify/package"))?;
 
-        let extracted = target.join("qualify/extracted");
-        workspace::create_empty_dir(&extracted)?;
-        process::run(Command::new("dpkg-deb").arg("--extract").args([&file, &extracted]))?;
-        Ok(Self { file, bin_dir: extracted.join("usr/bin") })
+        let bin_dir = package::extract_debian(&file, &target.join("qualify/extracted"))?;
+        Ok(Self { file, bin_dir })
     }
 }
 
@@ -211,11 +210,10 @@ fn run_e2e(release: &Release, _: u64) -> Result<()> {
 
 fn run_benchmarks(release: &Release, _: u64) -> Result<()> {
     let bin_dir = &release.package()?.bin_dir;
-    let baseline = workspace::root().join("docs/benchmarks.jsonl");
-    let results = workspace::metadata()?.target_dir.join("qualify/benchmarks.jsonl");
+    let baseline_dir = baseline::build()?;
 
     let mut args = Vec::new();
-    for (flag, path) in [("--bin-dir", bin_dir), ("--baseline", &baseline), ("--save", &results)] {
+    for (flag, path) in [("--bin-dir", bin_dir), ("--baseline-bin-dir", &baseline_dir)] {
         args.extend([flag.to_owned(), path.display().to_string()]);
     }
     bench::run(&args)
