@@ -41,7 +41,7 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(5);
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// Additional time for silent nodes during congestion.
 const CONGESTION_GRACE: Duration = Duration::from_secs(30);
-/// Additional time for silent sessions if they are the majority. A leader that accepts no connections
+/// Additional time for silent nodes if they are the majority. A leader that accepts no connections
 /// hands over within this time. Marking its nodes down would withdraw all their endpoints, and the
 /// first node to reach the next leader would have no backends left.
 const HANDOVER_GRACE: Duration = Duration::from_secs(4);
@@ -121,7 +121,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         // they are further apart, and live nodes miss their deadlines too.
         let tolerance = tolerance(shared, &view);
         let horizon = Instant::now() + period * 2 - tolerance / 2;
-        let mut silent = HashSet::from_iter(shared.sessions.due_at(horizon));
+        let mut silent = HashSet::from_iter(shared.sessions.silent_at(horizon));
         silent.extend(missing_since.keys().filter(|id| !shared.sessions.contains(id)).cloned());
 
         let pauses_eviction =
@@ -134,7 +134,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
                 down.push(session.node_id.clone());
             }
         }
-        down.extend(missing_nodes(shared, &view, tolerance, &mut missing_since));
+        down.extend(missing_nodes(shared, &view, grace, &mut missing_since));
         has_missing_nodes = !missing_since.is_empty();
 
         if !down.is_empty() {

@@ -42,6 +42,9 @@ pub(super) struct Session {
     /// IDs of the former backends to which the node has packets in flight or HTTP requests.
     draining_tasks: watch::Sender<BTreeSet<IdBuf<Task>>>,
     deadline: Mutex<Instant>,
+    /// The deadline before a disconnection extended it, if a heartbeat was already late by then.
+    /// Such a node is silent rather than restarting: the server may have closed the connection.
+    silent_deadline: Mutex<Option<Instant>>,
     /// Time at which the node last proved to be alive after a delay, by registering or with a late
     /// heartbeat.
     recovered_at: Mutex<Instant>,
@@ -93,9 +96,14 @@ const MAX_TASK_ID_LEN: usize = 64;
 const WAKE_RATE: Rate = Rate { burst: 200, interval: Duration::from_millis(20) };
 
 impl Session {
-    /// Records that the node closed its stream, and keeps it alive for at least `grace`.
-    pub(super) fn mark_disconnected(&self, grace: Duration) {
+    /// Records that the node closed its stream, and keeps it alive for at least `grace`. `timeout`
+    /// is that of its heartbeats.
+    pub(super) fn mark_disconnected(&self, grace: Duration, timeout: Duration) {
         self.disconnected.store(true, Ordering::Relaxed);
+
+        let current = *self.deadline.lock();
+        *self.silent_deadline.lock() = self.is_late(timeout).then_some(current);
+
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + grace);
     }
@@ -226,13 +234,13 @@ impl Session {
         *self.deadline.lock() = Instant::now() + timeout;
     }
 
-    /// Resets the deadline for a heartbeat, which is late if half of `timeout` has passed.
+    /// Resets the deadline for a heartbeat.
     pub(super) fn record_heartbeat(&self, timeout: Duration) {
-        let now = Instant::now();
-        if self.is_overdue(now + timeout / 2) {
-            *self.recovered_at.lock() = now;
+        if self.is_late(timeout) {
+            *self.recovered_at.lock() = Instant::now();
         }
 
+        *self.silent_deadline.lock() = None;
         self.reset_deadline(timeout);
         self.heartbeats.fetch_add(1, Ordering::Relaxed);
     }
@@ -266,6 +274,16 @@ impl Session {
     fn is_overdue(&self, now: Instant) -> bool {
         *self.deadline.lock() <= now
     }
+
+    /// Returns whether half of `timeout` has passed without a heartbeat.
+    fn is_late(&self, timeout: Duration) -> bool {
+        self.is_overdue(Instant::now() + timeout / 2)
+    }
+
+    fn is_silent_at(&self, time: Instant) -> bool {
+        let silent_deadline = *self.silent_deadline.lock();
+        self.is_overdue(time) || silent_deadline.is_some_and(|deadline| deadline <= time)
+    }
 }
 
 /// Active sessions keyed by node ID.
@@ -295,6 +313,7 @@ impl Sessions {
             settled: watch::Sender::new(0),
             draining_tasks: watch::Sender::default(),
             deadline: Mutex::new(Instant::now() + grace),
+            silent_deadline: Mutex::default(),
             recovered_at: Mutex::new(Instant::now()),
             problems: Mutex::default(),
             skew_ms: Mutex::default(),
@@ -360,10 +379,10 @@ impl Sessions {
         self.by_node.lock().values().map(|session| *session.deadline.lock()).min()
     }
 
-    /// Returns the IDs of the nodes whose current deadline is not later than `time`.
-    pub(super) fn due_at(&self, time: Instant) -> Vec<IdBuf<Node>> {
-        let due = self.all().into_iter().filter(|session| session.is_overdue(time));
-        due.map(|session| session.node_id.clone()).collect()
+    /// Returns the IDs of the nodes that will have missed their heartbeats at `time`.
+    pub(super) fn silent_at(&self, time: Instant) -> Vec<IdBuf<Node>> {
+        let silent = self.all().into_iter().filter(|session| session.is_silent_at(time));
+        silent.map(|session| session.node_id.clone()).collect()
     }
 
     /// Returns the number of nodes that have registered or sent a late heartbeat within `window`.

@@ -117,7 +117,7 @@ fn send_final_error<T>(sender: &mpsc::Sender<Result<T, Status>>, status: Status)
 /// Handles an agent closing its stream. The node is marked disconnected unless it reconnects within
 /// one heartbeat period, and down only after its session deadline.
 async fn handle_disconnect(shared: &Shared, session: &Session) {
-    session.mark_disconnected(RESTART_GRACE);
+    session.mark_disconnected(RESTART_GRACE, heartbeat_timeout(&shared.store.view()));
     let period = heartbeat_period(&shared.store.view());
     tokio::select! {
         () = session.closed.cancelled() => return,

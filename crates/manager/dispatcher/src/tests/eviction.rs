@@ -53,12 +53,52 @@ async fn pauses_for_a_limited_time_if_most_nodes_fail() {
     }
 }
 
+/// The server closes the connections of silent nodes one by one, as their pings time out.
+#[tokio::test(start_paused = true)]
+async fn silent_nodes_whose_connections_have_closed_still_count_as_failed() {
+    for silence in [2.5, 4.5] {
+        let world = World::new(&NODES);
+        let leader = start_dispatcher(&world.store);
+        let mut agents = Vec::new();
+        for id in NODES {
+            agents.push(leader.open_session(id).await);
+        }
+
+        sleep_secs(silence).await;
+        agents.truncate(1);
+        sleep_secs(7.0 - silence).await;
+        assert_eq!(node_state(&world, "a"), NodeState::NodeReady, "closed after {silence} s");
+
+        sleep_secs(2.0).await;
+        assert!(world.get_node("a").is_eviction_paused(), "closed after {silence} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarting_nodes_do_not_make_one_failure_a_mass_failure() {
+    let world = World::new(&NODES);
+    let leader = start_dispatcher(&world.store);
+    let _failed = leader.open_session("a").await;
+    for id in &NODES[1..] {
+        drop(leader.open_session(id).await);
+    }
+
+    sleep_secs(5.0).await;
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
+    assert_eq!(paused(&world), 0);
+}
+
 #[tokio::test(start_paused = true)]
 async fn pauses_if_no_node_reaches_a_new_leader() {
     let world = World::new(&NODES);
     let leader = start_dispatcher(&world.store);
     let agents = [leader.open_session("a").await];
+
+    // This leader may accept no connections, so it gets the time to hand over too.
     keep_alive(&leader, &agents, 12).await;
+    assert_eq!(node_state(&world, "b"), NodeState::NodeReady);
+
+    keep_alive(&leader, &agents, 4).await;
     assert_eq!(paused(&world), 3);
 }
 
@@ -71,7 +111,7 @@ async fn forward_step_of_the_clock_does_not_end_the_pause() {
     let world = World::new(&NODES);
     let leader = start_dispatcher_with_clock(&world.store, clock);
     let agents = [leader.open_session("a").await];
-    keep_alive(&leader, &agents, 12).await;
+    keep_alive(&leader, &agents, 16).await;
     assert_eq!(paused(&world), 3);
 
     *step.lock() = EVICTION_PAUSE * 100;

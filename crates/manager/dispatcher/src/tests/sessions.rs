@@ -206,10 +206,15 @@ async fn heartbeat_restores_ready_state() {
 async fn new_leader_grants_discovery_grace_period() {
     let world = World::new(&["a", "b"]);
     let _term = start_dispatcher(&world.store);
-    sleep_secs(8.9).await;
+
+    // All nodes are missing, which adds the time for a handover.
+    sleep_secs(12.9).await;
     assert_eq!(node_state(&world, "a"), NodeState::NodeReady);
     sleep_secs(0.5).await;
     assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
+
+    // A node that is missing alone does not get that time.
+    sleep_secs(10.0).await;
     world.add_node("late");
     sleep_secs(8.0).await;
     assert_eq!(
@@ -217,6 +222,8 @@ async fn new_leader_grants_discovery_grace_period() {
         NodeState::NodeReady,
         "grace period should start when the node is added"
     );
+    sleep_secs(2.5).await;
+    assert_eq!(node_state(&world, "late"), NodeState::NodeDown);
 }
 
 #[tokio::test(start_paused = true)]
