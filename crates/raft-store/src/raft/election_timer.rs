@@ -42,6 +42,8 @@ struct State {
     leader: Option<LeaderTimer>,
     /// Time at which this member last granted a pre-vote.
     pre_vote_granted_at: Option<Instant>,
+    /// Time until which an expired timer starts no election.
+    suspended_until: Option<Instant>,
 }
 
 /// Action to trigger when a timer expires.
@@ -57,8 +59,13 @@ fn random_jitter() -> f64 {
 impl ElectionTimer {
     pub(crate) fn new(timeouts: Timeouts, platform: Platform) -> Self {
         let follower = FollowerTimer::new(timeouts, Instant::now(), random_jitter());
-        let state =
-            Mutex::new(State { timeouts, follower, leader: None, pre_vote_granted_at: None });
+        let state = Mutex::new(State {
+            timeouts,
+            follower,
+            leader: None,
+            pre_vote_granted_at: None,
+            suspended_until: None,
+        });
         Self(Arc::new(Shared { platform, state }))
     }
 
@@ -93,6 +100,11 @@ impl ElectionTimer {
     /// exited.
     pub(crate) fn clear_leader(&self) {
         self.0.state.lock().follower.clear_leader(Instant::now());
+    }
+
+    /// Starts no election for `duration`. This member still votes for others.
+    pub(crate) fn suspend_elections(&self, duration: Duration) {
+        self.0.state.lock().suspended_until = Some(Instant::now() + duration);
     }
 
     /// Records that this member has granted a pre-vote.
@@ -179,7 +191,8 @@ impl State {
                 self.follower.clear_leader(now);
             }
             let is_expired = self.follower.advance(now, random_jitter);
-            return if is_expired { Some(TimerEvent::Election) } else { None };
+            let is_suspended = self.suspended_until.is_some_and(|end| now < end);
+            return (is_expired && !is_suspended).then_some(TimerEvent::Election);
         }
 
         let leader = self.leader.get_or_insert_with(|| {

@@ -2,8 +2,8 @@
 //!
 //! Heartbeats show only that a process runs. A follower is healthy if its log advances, and the
 //! leader if a majority can call it and its disk completes writes. An unhealthy leader hands over,
-//! but only if the other members can elect a successor without it. It cannot be reelected while it
-//! is broken, because its log then lags.
+//! but only if the other members can elect a successor without it. It stays out of that election,
+//! and cannot win a later one while it is broken, because its log then lags.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,9 @@ const STUCK_FACTOR: u32 = 5;
 /// Time for which two members must have responded before a failed connection between them is a
 /// fault, in election timeouts. Until then, the result may date from an outage of either.
 const SETTLE_FACTOR: u32 = 5;
+/// Time for which a former leader starts no election, in election timeouts. It is limited because
+/// the successor may fail, and the remaining members may lack entries.
+const SUCCESSION_FACTOR: u32 = 5;
 /// Number of times that a former leader looks for its successor at the pace of heartbeats.
 const SUCCESSOR_PROBES: usize = 8;
 /// Time for which a peer's request is evidence that it runs. Longer than a round of probes.
@@ -276,6 +279,9 @@ impl Consensus {
 
     async fn hand_over(&self, handover: Handover) -> Result<(), Fatal<Types>> {
         tracing::warn!(reason = handover.reason, "this manager hands over the leadership");
+
+        // This member's log is still complete, so it could defeat a successor with a slower disk.
+        self.timer.suspend_elections(self.timer.election_timeout() * SUCCESSION_FACTOR);
         self.raft.trigger().transfer_leader(handover.successor).await?;
 
         // The successor may be unable to send heartbeats to this member, so probe for it.

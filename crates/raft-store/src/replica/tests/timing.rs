@@ -11,9 +11,13 @@ fn simulated_config(id: u64, sync_time: Duration, cpu: SimulatedCpu) -> ReplicaC
 
 /// Starts a group with the first replica as the leader.
 async fn start_three_replicas(cluster: &TestCluster, cpu: &SimulatedCpu) -> Vec<Replica> {
+    let configs = [1, 2, 3].map(|id| simulated_config(id, Duration::from_millis(10), cpu.clone()));
+    start_replicas(cluster, configs).await
+}
+
+async fn start_replicas(cluster: &TestCluster, configs: [ReplicaConfig; 3]) -> Vec<Replica> {
     let mut group: Vec<Replica> = Vec::new();
-    for id in 1..=3 {
-        let config = simulated_config(id, Duration::from_millis(10), cpu.clone());
+    for (id, config) in (1..).zip(configs) {
         let transport = Arc::new(TestTransport { network: Arc::clone(&cluster.network), from: id });
         let replica = Replica::open(config, transport).await.unwrap();
         cluster.network.replicas.lock().insert(id, replica.clone());
@@ -129,5 +133,33 @@ async fn extended_election_timeout_does_not_postpone_the_checks() {
 
     for replica in &group {
         cluster.stop(replica).await;
+    }
+}
+
+/// With the fastest disk, the former leader would win an election that it enters.
+#[tokio::test(start_paused = true)]
+async fn blocked_leader_does_not_compete_with_a_slow_successor() {
+    for sync_millis in (200..800).step_by(50) {
+        let slow = Duration::from_millis(sync_millis);
+        let fast = Duration::from_millis(1);
+        let configs = [(1, fast), (2, fast), (3, slow)]
+            .map(|(id, sync_time)| simulated_config(id, sync_time, SimulatedCpu::default()));
+        let cluster = TestCluster::new();
+        let group = start_replicas(&cluster, configs).await;
+        let leadership = |replica: &Replica| replica.consensus().unwrap().leadership();
+        let first_term = leadership(&group[0]).term;
+
+        *cluster.network.firewalled.lock() = [(2, 1), (3, 1)].into();
+        let deadline = Instant::now() + Duration::from_secs(90);
+        while !group[1..].iter().any(|replica| leadership(replica).is_leader) {
+            let former = leadership(&group[0]);
+            assert!(!former.is_leader || former.term == first_term, "reelected with {slow:?}");
+            assert!(Instant::now() < deadline, "no successor with {slow:?}");
+            sleep(Duration::from_millis(10)).await;
+        }
+
+        for replica in &group {
+            cluster.stop(replica).await;
+        }
     }
 }
