@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use swarm_api::time::timestamp;
 use swarm_api::{NodeRole, Task};
+pub use swarm_problem::DIAGNOSIS_TIMEOUT;
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
-use swarm_problem::{CHECK_FAILED, DIAGNOSIS_TIMEOUT, Object, Problem, Report};
+use swarm_problem::{CHECK_FAILED, Object, Problem, Report};
 use swarm_rpc::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest};
 use tokio::time::timeout;
 use tonic::Status;

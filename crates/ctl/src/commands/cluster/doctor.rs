@@ -2,13 +2,12 @@
 //! service or task.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
 use swarm_api::Problem;
 use swarm_api::sanitize::escape_control;
-use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts, is_healthy};
+use swarm_client::doctor::{DIAGNOSIS_TIMEOUT, Diagnosis, TaskErrors, format_counts, is_healthy};
 use swarm_rpc::{DiagnoseResponse, ListProblemsRequest, NodeDiagnosis};
 use tokio::time::Instant;
 use tonic::Response;
@@ -25,8 +24,6 @@ const EXIT_UNHEALTHY: u8 = 1;
 /// Maximum number of nodes under which the same problem is printed. If more nodes report it, it is
 /// printed once.
 const MAX_REPETITIONS: usize = 3;
-/// Time after which the report is printed without log lines, which only supplement its problems.
-const LOGS_DEADLINE: Duration = Duration::from_secs(9);
 const NOT_PROBED: &str = "nodes, network paths and DNS: run 'swarmctl doctor' without a name";
 
 #[derive(Args, Debug)]
@@ -42,7 +39,8 @@ impl DoctorFlags {
     /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if
     /// any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let deadline = Instant::now() + LOGS_DEADLINE;
+        // Log lines only supplement the problems, so they get no additional time.
+        let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
         let format = self.format.parse()?;
         let Diagnosis { report, notes } = match &self.reference {
             Some(reference) => diagnose_one(client, reference).await?,
