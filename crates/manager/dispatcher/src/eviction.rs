@@ -27,7 +27,9 @@ pub(crate) fn is_mass_failure(view: &View, silent: &HashSet<IdBuf<Node>>, now: U
     let mut responsive = 0;
     for node in view.all::<Node>() {
         if node.is_down() {
-            failed += usize::from(time_down(node, now) < CORRELATION_WINDOW);
+            // The other nodes of a paused failure can have a much longer grace period.
+            let is_recent = node.is_eviction_paused() || time_down(node, now) < CORRELATION_WINDOW;
+            failed += usize::from(is_recent);
         } else if silent.contains(node.id()) {
             failed += 1;
         } else {

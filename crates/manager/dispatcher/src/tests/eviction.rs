@@ -75,6 +75,20 @@ async fn silent_nodes_whose_connections_have_closed_still_count_as_failed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pause_covers_the_nodes_that_are_marked_down_after_their_restart_grace() {
+    let world = World::new(&["a", "b", "c", "d", "e"]);
+    let leader = start_dispatcher(&world.store);
+    let _open = leader.open_session("a").await;
+    let closing = [leader.open_session("b").await, leader.open_session("c").await];
+    let healthy = [leader.open_session("d").await, leader.open_session("e").await];
+
+    keep_alive(&leader, &healthy, 5).await;
+    drop(closing);
+    keep_alive(&leader, &healthy, 21).await;
+    assert_eq!(paused(&world), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn restarting_nodes_do_not_make_one_failure_a_mass_failure() {
     let world = World::new(&NODES);
     let leader = start_dispatcher(&world.store);

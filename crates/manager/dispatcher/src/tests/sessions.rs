@@ -214,7 +214,7 @@ async fn new_leader_grants_discovery_grace_period() {
     assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
 
     // A node that is missing alone does not get that time.
-    sleep_secs(10.0).await;
+    sleep_secs(swarm_orchestrator::EVICTION_PAUSE.as_secs_f64() * 2.0).await;
     world.add_node("late");
     sleep_secs(8.0).await;
     assert_eq!(
