@@ -93,7 +93,9 @@ impl ElectionTimer {
 
     /// Records contact from the leader. Heartbeats also carry the requested election timeout.
     pub(crate) fn record_contact(&self, election_timeout: Option<Duration>) {
-        self.0.state.lock().follower.record_contact(Instant::now(), election_timeout);
+        let mut state = self.0.state.lock();
+        state.follower.record_contact(Instant::now(), election_timeout);
+        state.suspended_until = None;
     }
 
     /// Resets the timer after this member has voted for another candidate, or its leader has
@@ -102,7 +104,8 @@ impl ElectionTimer {
         self.0.state.lock().follower.clear_leader(Instant::now());
     }
 
-    /// Starts no election for `duration`. This member still votes for others.
+    /// Starts no election for `duration`, or until another leader makes contact. This member still
+    /// votes for others.
     pub(crate) fn suspend_elections(&self, duration: Duration) {
         self.0.state.lock().suspended_until = Some(Instant::now() + duration);
     }

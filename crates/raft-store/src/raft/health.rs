@@ -22,8 +22,8 @@ const STUCK_FACTOR: u32 = 5;
 /// Time for which two members must have responded before a failed connection between them is a
 /// fault, in election timeouts. Until then, the result may date from an outage of either.
 const SETTLE_FACTOR: u32 = 5;
-/// Time for which a former leader starts no election, in election timeouts. It is limited because
-/// the successor may fail, and the remaining members may lack entries.
+/// Time for which a former leader waits for its successor, in base election timeouts. It is limited
+/// because the successor may fail, and the remaining members may lack entries.
 const SUCCESSION_FACTOR: u32 = 5;
 /// Number of times that a former leader looks for its successor at the pace of heartbeats.
 const SUCCESSOR_PROBES: usize = 8;
@@ -281,7 +281,7 @@ impl Consensus {
         tracing::warn!(reason = handover.reason, "this manager hands over the leadership");
 
         // This member's log is still complete, so it could defeat a successor with a slower disk.
-        self.timer.suspend_elections(self.timer.election_timeout() * SUCCESSION_FACTOR);
+        self.timer.suspend_elections(self.timer.base_election_timeout() * SUCCESSION_FACTOR);
         self.raft.trigger().transfer_leader(handover.successor).await?;
 
         // The successor may be unable to send heartbeats to this member, so probe for it.
