@@ -61,6 +61,12 @@ impl Lab {
         Ok(command)
     }
 
+    /// Returns whether the lab exists. Fails if the labs cannot be listed.
+    pub fn exists(&self) -> Result<bool> {
+        let names = process::capture(&mut self.command(&["ls", "--format", "{{.Lab}}"]))?;
+        Ok(names.lines().any(|name| name == self.name))
+    }
+
     /// Lists the hosts of the lab.
     pub fn hosts(&self) -> Result<Vec<Host>> {
         let args = ["ls", "--name", &self.name, "--format", "json"];
@@ -91,6 +97,12 @@ fn parse_host(line: &str) -> Result<Host> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_listing_does_not_mean_that_the_lab_is_absent() {
+        let lab = Lab::new(Path::new("/nonexistent"), "bench");
+        assert!(lab.exists().is_err());
+    }
 
     #[test]
     fn parses_host_from_lab_ls() {

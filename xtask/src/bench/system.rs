@@ -109,7 +109,7 @@ impl Swarmd {
     pub fn up_with_workers(&mut self, managers: usize, workers: usize) -> Result<()> {
         self.down();
         // `lab up` would extend it, and the images and state of the last run would be measured too.
-        ensure!(self.lab.hosts().is_err(), "failed to remove the lab {}", self.lab.name);
+        ensure!(!self.lab.exists()?, "failed to remove the lab {}", self.lab.name);
         self.is_up = true;
 
         let managers = managers.to_string();
