@@ -116,6 +116,7 @@ fn call(run: &Run, observer: &str) -> Diagnosis {
     let start = run.now();
     let outcome = run.cluster.shell(observer, "timeout 60 swarmctl doctor --format json");
     let elapsed = run.now() - start;
+    run.log(&format!("doctor on {observer} responded after {elapsed:.1?}"));
     if elapsed > RESPONSE_LIMIT {
         run.violate(Invariant::Diagnosis, format!("doctor on {observer} took {elapsed:.1?}"));
     }

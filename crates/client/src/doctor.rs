@@ -10,8 +10,11 @@ pub use swarm_problem::DIAGNOSIS_TIMEOUT;
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
 use swarm_problem::{CHECK_FAILED, Object, Problem, Report};
-use swarm_rpc::{DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest};
-use tokio::time::timeout;
+use swarm_rpc::{
+    DiagnoseRequest, DiagnoseResponse, InfoResponse, ListProblemsRequest, ListProblemsResponse,
+};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::{CallError, Client, call};
@@ -45,24 +48,10 @@ pub enum TaskErrors {
 
 impl Client {
     /// Runs all checks, for at most [`DIAGNOSIS_TIMEOUT`]. One that has not finished by then is a
-    /// problem. `info` describes the connected node, which calls the other nodes.
-    pub async fn diagnose(
-        &self,
-        info: &InfoResponse,
-        task_errors: TaskErrors,
-    ) -> Result<Diagnosis, Status> {
-        let mut node = self.node();
-        // A manager without a leader must report that, and not pass with the checks of a worker.
-        let is_manager = info.control_available || info.role() == NodeRole::Manager;
-        let of_leader =
-            async { if is_manager { Some(self.problems_of_leader().await) } else { None } };
-        let (response, listed) = tokio::join!(node.diagnose(DiagnoseRequest {}), of_leader);
-
-        let mut report = response?.into_inner();
-        match listed {
-            Some(listed) => merge(&mut report, listed),
-            None => report.skipped_checks.push(NOT_A_MANAGER.into()),
-        }
+    /// problem. The connected node calls the other nodes.
+    pub async fn diagnose(&self, task_errors: TaskErrors) -> Result<Diagnosis, Status> {
+        let of_nodes = async { Ok(self.node().diagnose(DiagnoseRequest {}).await?.into_inner()) };
+        let mut report = collect(self.node_info(), of_nodes, self.probe_leader()).await?;
 
         let mut notes = Vec::new();
         let of_nodes = report.nodes.iter_mut().map(|node| &mut node.problems);
@@ -91,34 +80,66 @@ impl Client {
         Ok(causes)
     }
 
-    /// Returns the leader's list, or a problem that says why it is unknown.
-    async fn problems_of_leader(&self) -> Vec<Problem> {
+    /// Requests the leader's list, including the results of its probes.
+    async fn probe_leader(&self) -> Result<ListProblemsResponse, CallError> {
         let client =
             self.clone().with_attempt_timeout(DIAGNOSIS_TIMEOUT).with_retry_timeout(RETRY_TIMEOUT);
         let request = ListProblemsRequest { probe: true, reference: String::new() };
-        let listing = async { call!(client, list_problems, request) };
-        let result = match timeout(DIAGNOSIS_TIMEOUT, listing).await {
-            Ok(result) => result.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no leader has responded within {DIAGNOSIS_TIMEOUT:?}")),
-        };
-
-        let mut report = Report::default();
-        let (cause, remedy) = match result {
-            Ok(response) if response.omitted_node_problems == 0 => return response.problems,
-            Ok(response) => {
-                report.problems = response.problems;
-                let count = response.omitted_node_problems;
-                let cause = format!("the leader omitted {count} problems of nodes");
-                (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
-            }
-            Err(cause) => (cause, "check that a majority of the managers are running"),
-        };
-
-        report
-            .add(&CHECK_FAILED, Object::only("cluster state"), cause, remedy)
-            .since(Some(timestamp(SystemTime::now())));
-        report.problems
+        call!(client, list_problems, request)
     }
+}
+
+/// Runs the calls of a diagnosis, and combines the results. `of_leader` runs only on a manager.
+///
+/// An overloaded daemon is slow to provide `info`, which must not extend the diagnosis.
+async fn collect(
+    info: impl Future<Output = Result<InfoResponse, Status>>,
+    of_nodes: impl Future<Output = Result<DiagnoseResponse, Status>>,
+    of_leader: impl Future<Output = Result<ListProblemsResponse, CallError>>,
+) -> Result<DiagnoseResponse, Status> {
+    let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
+    let listing = async {
+        let info = info.await?;
+        // A manager without a leader must report that, and not pass with the checks of a worker.
+        if !info.control_available && info.role() != NodeRole::Manager {
+            return Ok(None);
+        }
+        Ok(Some(leader_problems(timeout_at(deadline, of_leader).await)))
+    };
+    let (mut report, listed) = tokio::try_join!(of_nodes, listing)?;
+
+    match listed {
+        Some(listed) => merge(&mut report, listed),
+        None => report.skipped_checks.push(NOT_A_MANAGER.into()),
+    }
+    Ok(report)
+}
+
+/// Returns the leader's list, or a problem that says why it is unknown.
+fn leader_problems(
+    outcome: Result<Result<ListProblemsResponse, CallError>, Elapsed>,
+) -> Vec<Problem> {
+    let result = match outcome {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no leader has responded within {DIAGNOSIS_TIMEOUT:?}")),
+    };
+
+    let mut report = Report::default();
+    let (cause, remedy) = match result {
+        Ok(response) if response.omitted_node_problems == 0 => return response.problems,
+        Ok(response) => {
+            report.problems = response.problems;
+            let count = response.omitted_node_problems;
+            let cause = format!("the leader omitted {count} problems of nodes");
+            (cause, "resolve the listed problems, and run 'swarmctl doctor' again")
+        }
+        Err(cause) => (cause, "check that a majority of the managers are running"),
+    };
+
+    report
+        .add(&CHECK_FAILED, Object::only("cluster state"), cause, remedy)
+        .since(Some(timestamp(SystemTime::now())));
+    report.problems
 }
 
 /// Adds the leader's list. A node that has just responded has newer results than the leader.
@@ -201,9 +222,39 @@ pub fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+
     use swarm_rpc::NodeDiagnosis;
+    use tokio::time::sleep;
 
     use super::*;
+
+    async fn respond_after<T>(delay: Duration, response: T) -> Result<T, Status> {
+        sleep(delay).await;
+        Ok(response)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_node_information_does_not_extend_the_diagnosis() {
+        let manager = InfoResponse { control_available: true, ..InfoResponse::default() };
+        let info = respond_after(Duration::from_secs(3), manager);
+        let of_nodes = respond_after(DIAGNOSIS_TIMEOUT, DiagnoseResponse::default());
+        let start = Instant::now();
+
+        let report = collect(info, of_nodes, pending()).await.unwrap();
+
+        assert_eq!(start.elapsed(), DIAGNOSIS_TIMEOUT);
+        assert_eq!(report.problems[0].code, CHECK_FAILED.code);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_daemon_fails_the_diagnosis() {
+        let info = async { Err(Status::deadline_exceeded("no response")) };
+
+        let error = collect(info, pending(), pending()).await.unwrap_err();
+
+        assert_eq!(error.code(), tonic::Code::DeadlineExceeded);
+    }
 
     #[test]
     fn unreachable_node_does_not_blame_its_peers() {

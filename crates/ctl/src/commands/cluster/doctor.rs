@@ -78,8 +78,7 @@ pub async fn report_for_bundle(client: &Client) -> Result<String> {
 }
 
 async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis> {
-    let info = client.info().await?;
-    into_local_response(client.diagnose(&info, task_errors).await.map(Response::new))
+    into_local_response(client.diagnose(task_errors).await.map(Response::new))
 }
 
 /// Returns the problems that the leader knows about `reference`. No node runs its probes.

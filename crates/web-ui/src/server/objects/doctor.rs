@@ -6,11 +6,9 @@ use axum::extract::Extension;
 use maud::{Markup, html};
 use swarm_api::Problem;
 use swarm_api::time::timestamp;
-use swarm_client::Client;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts};
 use swarm_client::engine::api_path;
-use swarm_rpc::{InfoRequest, NodeDiagnosis};
-use tonic::Status;
+use swarm_rpc::NodeDiagnosis;
 
 use super::context::Panel;
 use super::table::{ago, section, table, text};
@@ -21,15 +19,10 @@ use crate::view::format::pluralize;
 /// Runs all checks. Does not use the cache, so that it also works in a cluster without a leader.
 pub async fn run(Extension(user): Extension<User>) -> Panel {
     let client = user.connection.client();
-    match diagnose(&client).await {
+    match client.diagnose(TaskErrors::Include).await {
         Ok(diagnosis) => Ok(fragment_response(render(&diagnosis, SystemTime::now()))),
         Err(status) => Err(client.classify_error(status).await.into()),
     }
-}
-
-async fn diagnose(client: &Client) -> Result<Diagnosis, Status> {
-    let info = client.node().info(InfoRequest {}).await?.into_inner();
-    client.diagnose(&info, TaskErrors::Include).await
 }
 
 fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
