@@ -229,16 +229,16 @@ mod tests {
 
     use super::*;
 
-    async fn respond_after<T>(delay: Duration, response: T) -> Result<T, Status> {
-        sleep(delay).await;
-        Ok(response)
-    }
-
     #[tokio::test(start_paused = true)]
     async fn slow_node_information_does_not_extend_the_diagnosis() {
-        let manager = InfoResponse { control_available: true, ..InfoResponse::default() };
-        let info = respond_after(Duration::from_secs(3), manager);
-        let of_nodes = respond_after(DIAGNOSIS_TIMEOUT, DiagnoseResponse::default());
+        let info = async {
+            sleep(Duration::from_secs(3)).await;
+            Ok(InfoResponse { control_available: true, ..InfoResponse::default() })
+        };
+        let of_nodes = async {
+            sleep(DIAGNOSIS_TIMEOUT).await;
+            Ok(DiagnoseResponse::default())
+        };
         let start = Instant::now();
 
         let report = collect(info, of_nodes, pending()).await.unwrap();
