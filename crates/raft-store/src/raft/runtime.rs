@@ -3,23 +3,14 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::disk::platform::Platform;
 
 /// Number of worker threads. With several, the tasks that handle a heartbeat would wake each other
 /// across threads, which costs more than the heartbeat itself. Long computations must use
-/// [`run_long_computation`].
+/// [`swarm_budget::block_in_place`].
 const WORKER_THREADS: usize = 1;
-
-/// Runs `work` on the calling thread, while another thread takes over the runtime's tasks.
-pub(crate) fn run_long_computation<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        // Simulations are single-threaded.
-        _ => work(),
-    }
-}
 
 /// Raft runtime, shut down on drop.
 pub(crate) struct RaftRuntime(Option<Runtime>);
@@ -70,7 +61,7 @@ mod tests {
         let computation = runtime.handle().spawn(async {
             let (sender, receiver) = mpsc::channel();
             tokio::spawn(async move { sender.send(()) });
-            run_long_computation(|| receiver.recv_timeout(Duration::from_secs(60)))
+            swarm_budget::block_in_place(|| receiver.recv_timeout(Duration::from_secs(60)))
         });
         computation.await.unwrap().unwrap();
     }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
+use swarm_budget::block_in_place;
 use tokio_stream::{Stream, StreamExt};
 
-use super::runtime::run_long_computation;
 use super::snapshot::SnapshotFile;
 use super::{Command, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::tables::apply::{PrecomputedCell, apply};
@@ -142,7 +142,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
             let reply = match &entry.payload {
                 EntryPayload::Normal(command) if command.0.len() >= LARGE_COMMAND_BYTES => {
-                    run_long_computation(|| self.apply_command(entry.log_id, command))?
+                    block_in_place(|| self.apply_command(entry.log_id, command))?
                 }
                 EntryPayload::Normal(command) => self.apply_command(entry.log_id, command)?,
                 EntryPayload::Blank => {
@@ -191,7 +191,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
 
         // Restoring frees the previous tables, which takes long if they are large.
-        run_long_computation(|| self.restore(meta.clone(), snapshot));
+        block_in_place(|| self.restore(meta.clone(), snapshot));
         Ok(())
     }
 
@@ -220,7 +220,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
 
         // Replacing the previous snapshot frees the objects that the current tables no longer
         // share with it, which can take long.
-        run_long_computation(|| {
+        block_in_place(|| {
             let mut latest = self.latest.lock();
             // A newer snapshot may have arrived from the leader during the write.
             if latest.as_ref().is_none_or(|(latest, _)| latest.last_log_id <= meta.last_log_id) {

@@ -27,6 +27,6 @@ pub use caller::{CALLER_HEADER, Caller, address_key};
 pub use connections::{Activity, ConnectionLimit, Permit};
 pub use exceeded::{Exceeded, Rejections, Resource, is_exceeded};
 pub use middleware::{Protocol, RequestBody, ResponseBody};
-pub use runtimes::Runtimes;
+pub use runtimes::{Runtimes, block_in_place};
 pub use task::{acquire_slot, current, reserve, spawn, spawn_blocking};
 pub use tier::{Limits, Pool, Tier};

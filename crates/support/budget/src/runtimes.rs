@@ -7,7 +7,7 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
 use crate::tier::Pool;
 
@@ -84,5 +84,17 @@ impl Handles {
             Pool::Restricted => &self.restricted,
             Pool::Anonymous => &self.anonymous,
         }
+    }
+}
+
+/// Runs `work` on the calling thread, while another thread takes over the runtime's other tasks.
+///
+/// Unlike a call to `spawn_blocking`, `work` cannot outlive a canceled task, so a write cannot
+/// restore a file that was deleted after the cancellation. Other futures of the same task wait.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        // Tokio's function panics in a single-threaded runtime, such as a simulation's.
+        _ => work(),
     }
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_api::Node;
 use swarm_api::id::{Id, IdBuf};
+use swarm_budget::block_in_place;
 use swarm_controller::changes::Signal;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Member, Replica, View};
@@ -32,8 +33,12 @@ pub struct AddressBook(Arc<Inner>);
 struct Inner {
     // `None` keeps the addresses in memory only.
     file: Option<PathBuf>,
-    entries: Mutex<BTreeMap<IdBuf<Node>, AddressEntry>>,
+    entries: Mutex<Entries>,
+    /// Held while the file is written. `entries` is not, because Raft's only thread reads it.
+    write_lock: Mutex<()>,
 }
+
+type Entries = BTreeMap<IdBuf<Node>, AddressEntry>;
 
 /// A manager's address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,7 +61,7 @@ impl AddressBook {
             }
         };
         let entries = Mutex::new(text.lines().filter_map(parse_line).collect());
-        Self(Arc::new(Inner { file: Some(file.to_owned()), entries }))
+        Self(Arc::new(Inner { file: Some(file.to_owned()), entries, write_lock: Mutex::default() }))
     }
 
     /// Returns the current address of `member`, which may differ from `member.addr`.
@@ -92,7 +97,7 @@ impl AddressBook {
             }
         }
 
-        self.save_if_changed(&before, &entries);
+        self.save_if_changed(&before, entries);
     }
 
     /// Records an address announced by a node. Returns whether the entry changed. Invalid values,
@@ -110,24 +115,30 @@ impl AddressBook {
             return false;
         }
         addr.clone_into(&mut entry.addr);
-        self.save_if_changed(&before, &entries);
+        self.save_if_changed(&before, entries);
         true
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<IdBuf<Node>, AddressEntry>> {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
         self.0.entries.lock()
     }
 
     /// Writes the file if `entries` no longer serialize to `before`. A failure is only logged,
     /// because managers repeat their announcements.
-    fn save_if_changed(&self, before: &str, entries: &BTreeMap<IdBuf<Node>, AddressEntry>) {
+    fn save_if_changed(&self, before: &str, entries: MutexGuard<'_, Entries>) {
         let Some(file) = &self.0.file else { return };
-        let text = serialize(entries);
-        if *before == text {
+        if *before == serialize(&entries) {
             return;
         }
+        drop(entries);
 
-        if let Err(error) = swarm_disk::write_atomic(file, 0o600, text.as_bytes()) {
+        let result = block_in_place(|| {
+            // Read the entries again, so that the last of several writers saves the latest ones.
+            let _guard = self.0.write_lock.lock();
+            let text = serialize(&self.entries());
+            swarm_disk::write_atomic(file, 0o600, text.as_bytes())
+        });
+        if let Err(error) = result {
             tracing::warn!(file = %file.display(), %error, "failed to save manager addresses");
         }
     }
@@ -166,7 +177,7 @@ impl Controller for AddressBookSync {
 }
 
 /// Serializes the addresses that differ from the Raft membership.
-fn serialize(entries: &BTreeMap<IdBuf<Node>, AddressEntry>) -> String {
+fn serialize(entries: &Entries) -> String {
     let mut text = String::new();
     for (node_id, AddressEntry { addr, committed_addr }) in entries {
         if addr != committed_addr {
@@ -199,6 +210,9 @@ fn is_valid_field(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
     use swarm_api::id::IdBuf;
 
     use super::*;
@@ -249,6 +263,32 @@ mod tests {
         assert_eq!(reopened.address(&member("m3", "x:3")), "b:3");
         reopened.sync_with_members(&[member("m1", "a:1"), member("m2", "b:2")]);
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "");
+    }
+
+    #[test]
+    fn slow_write_does_not_stall_lookups() {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("addresses");
+        let address_book = AddressBook::open(&file);
+
+        // A write waits for the lock on its temporary file.
+        let stall = fs::File::create(dir.path().join("addresses.part")).unwrap();
+        stall.lock().unwrap();
+
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let writer = runtime.spawn(async move {
+            let reader = address_book.clone();
+            tokio::spawn(async move { sender.send(reader.address(&member("m1", "a:1"))) });
+            address_book.record_announcement(Id::new("m1"), "b:1");
+        });
+        let address = receiver.recv_timeout(Duration::from_secs(20));
+        drop(stall);
+
+        runtime.block_on(writer).unwrap();
+        assert_eq!(address.as_deref(), Ok("b:1"));
+        assert_eq!(AddressBook::open(&file).address(&member("m1", "a:1")), "b:1");
     }
 
     #[test]
