@@ -1,7 +1,8 @@
 //! The node's cluster state directory: settings, the vault with the identity and keys, and the
 //! manager and agent subdirectories.
 //!
-//! All functions perform blocking I/O.
+//! All functions perform blocking I/O. Writes use [`block_in_place`], so a slow disk delays only the
+//! calling task.
 
 pub mod data_keys;
 pub mod file;
@@ -14,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_budget::block_in_place;
 use swarm_ca::{CaError, Identity, RecoveryKey, StoredIdentity};
 use swarm_manager::DataKeys;
 use swarm_manager::manager::find_diverged_store;
@@ -66,7 +68,7 @@ impl StateDir {
 
     /// Saves only the trusted root CA certificates of `identity`.
     pub fn save_roots(&self, identity: &Identity) -> Result<(), CaError> {
-        identity.save_roots(&self.root.join(CERTIFICATES_DIR))
+        self.vault.save_roots(identity)
     }
 
     /// Returns the directory for scheduled snapshots.
@@ -194,14 +196,14 @@ fn remove_stores(raft_dir: &Path) -> io::Result<()> {
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
+    match block_in_place(|| fs::remove_file(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
 fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
+    match block_in_place(|| fs::remove_dir_all(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -209,11 +211,14 @@ fn remove_tree(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
     use swarm_ca::UnlockKey;
     use swarm_disk::PowerLossRecorder;
 
     use super::settings::RequestedAddresses;
-    use super::vault::tests::identity;
+    use super::vault::tests::{identity, stall_writes};
     use super::*;
 
     fn settings() -> Settings {
@@ -274,6 +279,38 @@ mod tests {
             previous = present;
         }
         assert_eq!(previous, [true; 4]);
+    }
+
+    #[test]
+    fn slow_write_does_not_stall_other_tasks() {
+        type Write = fn(&StateDir);
+        let writes: [(&str, Write); 4] = [
+            (settings::FILE, |state| state.save_settings(&settings()).unwrap()),
+            (data_keys::FILE, |state| drop(state.load_or_create_data_keys().unwrap())),
+            ("certificates/swarm-node.pem", |state| state.save_identity(&identity()).unwrap()),
+            ("certificates/swarm-root-ca.crt", |state| state.save_roots(&identity()).unwrap()),
+        ];
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+
+        for (name, write) in writes {
+            let dir = tempfile::tempdir().unwrap();
+            let state = StateDir::new(dir.path());
+            state.save_identity(&identity()).unwrap();
+            let stall = stall_writes(state.root(), name);
+
+            let (sender, receiver) = mpsc::sync_channel(1);
+            let writer = runtime.spawn(async move {
+                let reader = state.clone();
+                tokio::spawn(async move { sender.send(reader.vault().is_autolock_enabled()) });
+                write(&state);
+            });
+            let other_task = receiver.recv_timeout(Duration::from_secs(20));
+            drop(stall);
+
+            runtime.block_on(writer).unwrap();
+            assert!(other_task.is_ok(), "writing {name} stalled another task");
+        }
     }
 
     #[test]

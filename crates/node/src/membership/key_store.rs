@@ -34,12 +34,13 @@ impl NodeKeyStore {
         }
 
         // If this call enables autolock, the node's key has been on disk unencrypted until now.
+        // Replace it even if a later step fails, because the retry finds autolock enabled.
         let was_unencrypted = !vault.is_autolock_enabled();
-        vault.set_autolock(keys.version, keys.unlock_key.as_ref())?;
+        let result = vault.set_autolock(keys.version, keys.unlock_key.as_ref());
         if was_unencrypted && vault.is_autolock_enabled() {
             self.certificate_renewer.request_new_key();
         }
-        Ok(())
+        result
     }
 
     fn read_key_file(&self) -> Result<DataKeyFile, VaultError> {

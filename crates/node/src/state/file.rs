@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use swarm_budget::block_in_place;
 use zeroize::Zeroizing;
 
 /// Reads a file. Returns `None` if it does not exist. Errors include the path.
@@ -19,9 +20,11 @@ pub fn read(path: &Path) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
 /// Atomically replaces `dir/name`, creating the directory if necessary.
 pub fn write(dir: &Path, name: &str, data: &[u8]) -> io::Result<()> {
     let path = dir.join(name);
-    fs::create_dir_all(dir).map_err(|error| with_path(&error, &path))?;
-    swarm_disk::write_atomic(&path, 0o600, data).map_err(|error| with_path(&error, &path))?;
-    Ok(())
+    let result = block_in_place(|| {
+        fs::create_dir_all(dir)?;
+        swarm_disk::write_atomic(&path, 0o600, data).map(drop)
+    });
+    result.map_err(|error| with_path(&error, &path))
 }
 
 fn with_path(error: &io::Error, path: &Path) -> io::Error {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use swarm_budget::block_in_place;
 use swarm_ca::{CaError, Identity, StoredIdentity, UnlockKey, WrapKey};
 use zeroize::Zeroizing;
 
@@ -65,19 +66,15 @@ struct State {
     rotating: bool,
 }
 
-impl State {
-    /// Returns the lock key that wraps new secrets, or `None` if autolock is disabled.
-    fn current_lock_key(&self) -> Option<&WrapKey> {
-        self.autolock.as_ref()?.lock_keys.first()
-    }
-}
-
 /// Secret storage in the node's cluster directory.
 pub struct Vault {
     dir: PathBuf,
     identity_dir: PathBuf,
     secret_names: &'static [&'static str],
     state: Mutex<State>,
+    /// Held during each write, and during all steps of a key change. Otherwise a secret could be
+    /// wrapped by a lock key that the change is about to delete, or be reverted by the rewrapping.
+    write_lock: Mutex<()>,
 }
 
 impl Vault {
@@ -89,7 +86,16 @@ impl Vault {
             identity_dir: identity_dir.to_owned(),
             secret_names,
             state: Mutex::default(),
+            write_lock: Mutex::default(),
         }
+    }
+
+    /// Runs `change` while no other thread writes to the vault.
+    fn with_write_lock<T>(&self, change: impl FnOnce() -> T) -> T {
+        block_in_place(|| {
+            let _guard = self.write_lock.lock();
+            change()
+        })
     }
 
     /// Returns whether any secret requires the unlock key to be read.
@@ -207,6 +213,10 @@ impl Vault {
         version: u64,
         unlock_key: Option<&UnlockKey>,
     ) -> Result<(), VaultError> {
+        self.with_write_lock(|| self.change_keys(version, unlock_key))
+    }
+
+    fn change_keys(&self, version: u64, unlock_key: Option<&UnlockKey>) -> Result<(), VaultError> {
         let old_keys = self.lock_keys();
         if self.is_applied(unlock_key) {
             let lock = unlock_key.map(|unlock_key| (unlock_key, old_keys.as_slice()));
@@ -216,6 +226,9 @@ impl Vault {
         let Some(unlock_key) = unlock_key else {
             // Keep the lock keys on disk until no secret needs them.
             self.rewrap_secrets(None, &old_keys)?;
+
+            // A write that fails can still have deleted the lock keys, so stop using them first.
+            *self.state.lock() = State { autolock: None, rotating: true };
             self.write_lock_keys_file(version, None, false)?;
             *self.state.lock() = State::default();
             return Ok(());
@@ -276,6 +289,11 @@ impl Vault {
         }
     }
 
+    /// Returns the lock key that wraps new secrets, or `None` if autolock is disabled.
+    fn current_lock_key(&self) -> Option<WrapKey> {
+        self.lock_keys().into_iter().next()
+    }
+
     fn lock_keys(&self) -> Vec<WrapKey> {
         let state = self.state.lock();
         state.autolock.as_ref().map(|autolock| autolock.lock_keys.clone()).unwrap_or_default()
@@ -288,9 +306,14 @@ impl Vault {
     }
 
     pub fn save_identity(&self, identity: &Identity) -> Result<(), CaError> {
-        // Hold the mutex while writing so that a concurrent key change does not miss this file.
-        let state = self.state.lock();
-        identity.save_locked(&self.identity_dir, state.current_lock_key())
+        self.with_write_lock(|| {
+            identity.save_locked(&self.identity_dir, self.current_lock_key().as_ref())
+        })
+    }
+
+    /// Saves only the trusted root CA certificates of `identity`.
+    pub fn save_roots(&self, identity: &Identity) -> Result<(), CaError> {
+        self.with_write_lock(|| identity.save_roots(&self.identity_dir))
     }
 
     /// Reads a secret. Returns `None` if it does not exist.
@@ -300,13 +323,12 @@ impl Vault {
 
     /// Writes a secret atomically. The secret is wrapped if autolock is enabled.
     pub fn write(&self, name: &str, plain: &[u8]) -> Result<(), VaultError> {
-        let state = self.state.lock();
-        self.write_with_key(name, plain, state.current_lock_key())
+        self.with_write_lock(|| self.write_with_key(name, plain, self.current_lock_key().as_ref()))
     }
 
     /// Deletes a secret. Succeeds if it does not exist.
     pub fn remove(&self, name: &str) -> Result<(), VaultError> {
-        match fs::remove_file(self.dir.join(name)) {
+        match self.with_write_lock(|| fs::remove_file(self.dir.join(name))) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }

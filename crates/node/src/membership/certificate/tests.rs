@@ -1,10 +1,12 @@
 //! Tests against a real manager over real connections. Elapsed time is simulated with backdated
 //! certificates.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use swarm_ca::{JoinToken, Root, StoredIdentity};
+use swarm_ca::{JoinToken, Root, StoredIdentity, UnlockKey};
 use swarm_controller::clock::Clock;
+use swarm_identity::cluster_keys::{KeyStore, ManagerKeys};
 use swarm_manager::{ClusterSeed, Manager, ManagerConfig, Mode};
 use swarm_rpc::control_client::ControlClient;
 use swarm_rpc::prelude::*;
@@ -13,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 
 use super::*;
+use crate::membership::key_store::NodeKeyStore;
 use crate::server::cluster_port::ClusterPort;
 use crate::server::router::{ManagerRoutes, Router};
 
@@ -186,6 +189,32 @@ async fn updates_roots_and_renews_on_issuer_change() {
     let on_disk = saved_identity(&renewer);
     assert_eq!(on_disk.root_pem, bundle);
     cluster.manager.shutdown().await;
+}
+
+#[test]
+fn key_is_replaced_if_enabling_autolock_needs_a_retry() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = StateDir::new(dir.path());
+    let root = Root::generate("c1", SystemTime::now()).unwrap();
+    let current = identity(&root, "m1", NodeRole::Manager, Duration::ZERO);
+    state.save_identity(&current).unwrap();
+
+    let renewer = Arc::new(CertificateRenewer::new(Credentials::new(current), state.clone()));
+    let key_store = NodeKeyStore::new(state.clone(), Arc::clone(&renewer));
+    let keys = ManagerKeys {
+        version: 1,
+        unlock_key: Some(UnlockKey::generate().unwrap()),
+        recovery_key: None,
+        data_key_epoch: 0,
+    };
+
+    let obstacle = state.root().join("certificates/swarm-node.pem.part");
+    std::fs::create_dir(&obstacle).unwrap();
+    assert!(key_store.save(&keys).is_err());
+    std::fs::remove_dir(&obstacle).unwrap();
+    key_store.save(&keys).unwrap();
+
+    assert!(renewer.is_urgent());
 }
 
 #[test]

@@ -1,4 +1,7 @@
-use std::time::{Duration, SystemTime};
+use std::fs::File;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
 
 use swarm_api::NodeRole;
 use swarm_ca::{Root, new_csr};
@@ -133,6 +136,66 @@ fn interrupted_key_change_is_completed_later() {
             assert_readable(&vault);
         }
     }
+}
+
+/// Delays all writes of `name` until the result is dropped, like a slow disk.
+pub(in crate::state) fn stall_writes(dir: &Path, name: &str) -> File {
+    let temp = File::create(dir.join(format!("{name}.part"))).unwrap();
+    temp.lock().unwrap();
+    temp
+}
+
+#[test]
+fn identity_saved_while_autolock_is_being_disabled_is_readable() {
+    let dir = populated_dir();
+    let vault = open_vault(&dir);
+    vault.set_autolock(1, Some(&UnlockKey::generate().unwrap())).unwrap();
+    let renewed = identity();
+
+    thread::scope(|scope| {
+        // Stop the change between unwrapping the secrets and deleting the lock key.
+        let stall = stall_writes(dir.path(), LOCK_KEYS_FILE);
+        scope.spawn(|| vault.set_autolock(2, None).unwrap());
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while open_vault(&dir).is_locked().unwrap() {
+            assert!(Instant::now() < deadline, "the secrets were not unwrapped");
+            thread::sleep(Duration::from_millis(5));
+        }
+
+        // The renewal has to wait for the change. Give it time to finish if it does not.
+        let (saved, has_saved) = mpsc::sync_channel(1);
+        scope.spawn(|| {
+            vault.save_identity(&renewed).unwrap();
+            drop(saved);
+        });
+        let _: Result<(), _> = has_saved.recv_timeout(Duration::from_millis(500));
+        drop(stall);
+    });
+
+    let Some(StoredIdentity::Unlocked(stored)) = open_vault(&dir).identity().unwrap() else {
+        panic!("the node's key is wrapped by a deleted lock key");
+    };
+    assert_eq!(stored.certificate_pem, renewed.certificate_pem);
+}
+
+#[test]
+fn identity_saved_after_a_failure_to_disable_autolock_is_readable() {
+    let dir = populated_dir();
+    let vault = open_vault(&dir);
+    vault.set_autolock(1, Some(&UnlockKey::generate().unwrap())).unwrap();
+
+    // A write can fail after it has replaced the file, when it syncs the directory.
+    let obstacle = dir.path().join(format!("{LOCK_KEYS_FILE}.part"));
+    fs::create_dir(&obstacle).unwrap();
+    assert!(vault.set_autolock(2, None).is_err());
+    fs::remove_file(dir.path().join(LOCK_KEYS_FILE)).unwrap();
+
+    vault.save_identity(&identity()).unwrap();
+    assert_readable(&open_vault(&dir));
+
+    fs::remove_dir(&obstacle).unwrap();
+    vault.set_autolock(2, None).unwrap();
+    assert_eq!(vault.version().unwrap(), 2);
 }
 
 #[test]
