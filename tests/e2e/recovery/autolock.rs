@@ -1,6 +1,6 @@
 //! Autolock: locking, unlocking and rotating the unlock key.
 
-use support::{Cluster, eventually};
+use support::{Cluster, Outcome, eventually};
 
 use super::{container_pids_on, ctl_with_input, node_rows, populate, restart};
 
@@ -61,7 +61,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
     let certificate = certificate_pem(&cluster, "m2");
     let output = cluster.ctl("m1", &["update", "--autolock"]).ok();
     let key = cluster.ctl("m2", &["unlock-key", "-q"]).ok();
-    assert!(output.starts_with("Swarm updated.") && output.contains(&key), "{output}");
+    assert!(output.ends_with("Swarm updated.") && output.contains(&key), "{output}");
     assert!(key.starts_with("SWMKEY-1-"), "{key}");
     for node in ["m1", "m2", "m3"] {
         wait_locked(&cluster, node, "");
@@ -122,6 +122,35 @@ fn locked_manager_rejects_requests_until_unlocked() {
         actual if actual.len() == 3 => Ok(()),
         actual => Err(format!("{actual:?}")),
     });
+}
+
+/// Runs `swarmctl` on m1 with a closed pipe as standard output.
+fn ctl_with_closed_stdout(cluster: &Cluster, args: &[&str]) -> Outcome {
+    let (reader, writer) = std::io::pipe().expect("failed to create a pipe");
+    drop(reader);
+
+    let output = cluster.ctl_command("m1", args).stdout(writer).output();
+    Outcome::from_output(format!("{args:?}"), output.expect("failed to run swarmctl"))
+}
+
+#[test]
+#[ignore = "needs root"]
+fn key_takes_effect_only_after_it_was_printed() {
+    let cluster = Cluster::unjoined(1);
+
+    let error = ctl_with_closed_stdout(&cluster, &["init", "--autolock"]).failure();
+    assert!(error.contains("failed to print the new unlock key"), "{error}");
+    assert_not_locked(&cluster);
+
+    ctl_with_closed_stdout(&cluster, &["update", "--autolock"]).failure();
+    assert_not_locked(&cluster);
+
+    let output = cluster.ctl("m1", &["update", "--autolock"]).ok();
+    ctl_with_closed_stdout(&cluster, &["unlock-key", "--rotate"]).failure();
+    assert_eq!(cluster.ctl("m1", &["update", "--autolock"]).ok(), "Swarm updated.");
+
+    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    assert!(output.contains(&key), "{output}");
 }
 
 #[test]

@@ -36,6 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "GetUnlockKeyResponse",
                 "GetRecoveryKeyResponse",
                 "UnlockRequest",
+                "UpdateClusterRequest",
                 "KeyFile",
                 "UpdateSecretDataRequest",
                 "UpdateConfigDataRequest",

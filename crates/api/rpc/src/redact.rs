@@ -9,7 +9,8 @@ use swarm_api::impl_opaque_debug;
 use crate::{
     EnableAcmeRequest, EngineChunk, GetRecoveryKeyResponse, GetUnlockKeyResponse,
     IssueCertificateRequest, JoinRequest, KeyFile, RotateRootCaRequest, SetDnsProviderRequest,
-    UnlockRequest, UpdateConfigDataRequest, UpdateSecretDataRequest, VolumeChunk,
+    UnlockRequest, UpdateClusterRequest, UpdateConfigDataRequest, UpdateSecretDataRequest,
+    VolumeChunk,
 };
 
 impl Debug for EngineChunk {
@@ -54,6 +55,7 @@ impl_opaque_debug!(
     GetUnlockKeyResponse,
     GetRecoveryKeyResponse,
     UnlockRequest,
+    UpdateClusterRequest,
     KeyFile,
     UpdateSecretDataRequest,
     UpdateConfigDataRequest,

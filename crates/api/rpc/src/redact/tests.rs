@@ -84,6 +84,7 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         GetUnlockKeyResponse.unlock_key,
         GetRecoveryKeyResponse.recovery_key,
         UnlockRequest.key,
+        UpdateClusterRequest.new_unlock_key,
         TunnelSecret.secret,
         AgeKey.private_key,
         UpdateSecretDataRequest.secret,

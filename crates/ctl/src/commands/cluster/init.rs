@@ -12,7 +12,7 @@ use swarm_rpc::{InitRequest, ListNodesRequest};
 use swarm_spec::data_path;
 use tokio::time::{Instant, sleep};
 
-use super::{Availability, Role, join_command, port_note, unlock_key, update};
+use super::{Availability, Role, join_command, port_note, update};
 use crate::client::target::DaemonTarget;
 use crate::client::{Client, call, into_local_response};
 use crate::output;
@@ -88,14 +88,13 @@ impl InitFlags {
         remote::run(&self, destination).await
     }
 
-    /// Creates the cluster. Returns the node ID and whether autolock was enabled.
-    async fn create_cluster(&self, client: &Client) -> Result<(String, bool)> {
+    /// Creates the cluster. Returns the node ID. The caller enables autolock.
+    async fn create_cluster(&self, client: &Client) -> Result<String> {
         let response = into_local_response(client.node().init(self.build_request()?).await)?;
         wait_until_serving(client).await?;
 
-        let autolock_enabled =
-            self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
-        Ok((response.node_id, autolock_enabled))
+        self.spec.apply_to_cluster(client).await?;
+        Ok(response.node_id)
     }
 
     async fn print_port_note(&self, client: &Client) -> Result<()> {
@@ -105,7 +104,8 @@ impl InitFlags {
 
     /// Creates the cluster and prints instructions for joining it.
     async fn run_on_daemon(&self, client: &Client) -> Result<()> {
-        let (node_id, autolock_enabled) = self.create_cluster(client).await?;
+        let node_id = self.create_cluster(client).await?;
+        self.spec.apply_autolock(client).await?;
 
         output::line(format_args!(
             "Swarm initialized: current node ({node_id}) is now a manager.\n"
@@ -123,11 +123,6 @@ impl InitFlags {
         }
         if !self.advertise_addr.is_empty() {
             warn_about_public_address(client).await?;
-        }
-
-        if autolock_enabled {
-            output::line("")?;
-            unlock_key::print_key(client).await?;
         }
         Ok(())
     }

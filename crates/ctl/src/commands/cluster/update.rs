@@ -210,8 +210,8 @@ impl SpecFlags {
         if let Some(expiry) = self.cert_expiry {
             spec.node_cert_expiry = Some(swarm_api::time::to_proto(expiry));
         }
-        if let Some(autolock) = self.autolock {
-            spec.autolock = autolock;
+        if self.autolock == Some(false) {
+            spec.autolock = false;
         }
         if let Some(entries) = self.snapshot_interval {
             spec.snapshot_interval = entries;
@@ -259,17 +259,24 @@ impl SpecFlags {
         }
     }
 
-    /// Updates the cluster spec. Returns whether the update enabled autolock.
-    pub async fn apply_to_cluster(&self, client: &Client) -> Result<bool> {
-        let mut autolock_enabled = false;
-        update_cluster(client, |request| {
-            let spec = request.spec.get_or_insert_default();
-            let was_enabled = spec.autolock;
-            self.apply_to_spec(spec);
-            autolock_enabled = spec.autolock && !was_enabled;
-        })
-        .await?;
-        Ok(autolock_enabled)
+    /// Updates the cluster spec, except that it does not [enable autolock](Self::apply_autolock).
+    pub async fn apply_to_cluster(&self, client: &Client) -> Result<()> {
+        if self.has_changes() {
+            update_cluster(client, |request| {
+                self.apply_to_spec(request.spec.get_or_insert_default());
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Enables autolock if requested. This is a separate step, so that no key is printed if the
+    /// manager rejects the other options.
+    pub async fn apply_autolock(&self, client: &Client) -> Result<()> {
+        if self.autolock == Some(true) {
+            unlock_key::enable_autolock(client).await?;
+        }
+        Ok(())
     }
 }
 
@@ -305,14 +312,13 @@ impl UpdateFlags {
             );
         }
 
-        let autolock_enabled =
-            self.spec.has_changes() && self.spec.apply_to_cluster(client).await?;
+        self.spec.apply_to_cluster(client).await?;
+        self.spec.apply_autolock(client).await?;
         if self.rotate_data_keys {
             update_cluster(client, |request| request.rotate_data_key = true).await?;
         }
 
-        output::line("Swarm updated.")?;
-        if autolock_enabled { unlock_key::print_key(client).await } else { Ok(()) }
+        Ok(output::line("Swarm updated.")?)
     }
 }
 

@@ -44,7 +44,8 @@ pub async fn get_recovery_key(
 /// already be updated. Turning autolock on creates an unlock key, and turning it off clears it.
 pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
     let autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
-    if request.rotate_unlock_key && !autolock {
+    let replace_unlock_key = request.rotate_unlock_key || !request.new_unlock_key.is_empty();
+    if replace_unlock_key && !autolock {
         return Err(ApiError::Conflict("cannot rotate because autolock is not turned on".into()));
     }
 
@@ -52,8 +53,8 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
     let mut rotate_data_keys = request.rotate_data_key;
     if !autolock {
         keys.unlock_key.clear();
-    } else if keys.unlock_key.is_empty() || request.rotate_unlock_key {
-        keys.unlock_key = UnlockKey::generate().map_err(internal_error)?.bytes().to_vec();
+    } else if keys.unlock_key.is_empty() || replace_unlock_key {
+        keys.unlock_key = new_unlock_key(request)?.bytes().to_vec();
         // An unlock key is typically rotated because it has leaked, which may also have exposed the
         // data keys that it protects.
         rotate_data_keys = true;
@@ -68,6 +69,18 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         keys.recovery_key = RecoveryKey::generate().map_err(internal_error)?.bytes().to_vec();
     }
     Ok(())
+}
+
+/// Returns the unlock key in the request, or a random one if the request has none.
+fn new_unlock_key(request: &UpdateClusterRequest) -> Result<UnlockKey, ApiError> {
+    let bytes = &request.new_unlock_key;
+    if bytes.is_empty() {
+        return UnlockKey::generate().map_err(internal_error);
+    }
+
+    UnlockKey::from_slice(bytes).ok_or_else(|| {
+        ApiError::Invalid(format!("the new unlock key must have 32 bytes, got {}", bytes.len()))
+    })
 }
 
 fn internal_error(error: CaError) -> ApiError {
@@ -126,6 +139,32 @@ mod tests {
         assert!(keys(&state).unlock_key.is_empty());
         let error = rotate(&mut state, &request).unwrap_err().to_string();
         assert_eq!(error, "cannot rotate because autolock is not turned on");
+    }
+
+    #[test]
+    fn client_can_supply_the_unlock_key() {
+        let mut state = cluster(true);
+
+        // The first request enables autolock, and the second rotates the key.
+        for (byte, epoch) in [(7, 1), (8, 2)] {
+            let new_unlock_key = vec![byte; 32];
+            let request = UpdateClusterRequest { new_unlock_key, ..Default::default() };
+            rotate(&mut state, &request).unwrap();
+
+            assert_eq!(keys(&state).unlock_key, [byte; 32]);
+            assert_eq!(keys(&state).data_key_epoch, epoch);
+        }
+    }
+
+    #[test]
+    fn supplied_unlock_key_requires_autolock_and_32_bytes() {
+        let short = UpdateClusterRequest { new_unlock_key: vec![7; 31], ..Default::default() };
+        let result = rotate(&mut cluster(true), &short);
+        assert!(matches!(result, Err(ApiError::Invalid(_))), "{result:?}");
+
+        let valid = UpdateClusterRequest { new_unlock_key: vec![7; 32], ..Default::default() };
+        let result = rotate(&mut cluster(false), &valid);
+        assert!(matches!(result, Err(ApiError::Conflict(_))), "{result:?}");
     }
 
     #[test]

@@ -13,7 +13,6 @@ use swarm_spec::data_path;
 use super::InitFlags;
 use crate::client::Client;
 use crate::client::target::DaemonTarget;
-use crate::commands::cluster::unlock_key;
 use crate::output;
 use crate::provision::login::{Login, LoginFlags};
 use crate::provision::progress::{Progress, Status};
@@ -57,7 +56,6 @@ struct Prepared {
     client: Client,
     context: Context,
     facts: Facts,
-    is_autolock_new: bool,
 }
 
 /// Creates the cluster on `destination` and makes its context the current one.
@@ -90,7 +88,7 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
         Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
         Err(error) => return Err(error.into()),
     }
-    print_summary(&prepared).await?;
+    print_summary(&prepared)?;
     flags.print_port_note(&prepared.client).await
 }
 
@@ -130,11 +128,16 @@ async fn prepare(
     let endpoint = host.destination.to_endpoint().to_string();
     let client = Client::connect(&DaemonTarget::from_host(&endpoint)).await?;
 
-    let (node_id, is_autolock_new) = match &facts.membership {
-        Some(membership) => (membership.node_id.clone(), false),
+    let node_id = match &facts.membership {
+        Some(membership) => membership.node_id.clone(),
         None => {
             status.set("creating the cluster");
-            flags.create_cluster(&client).await?
+            let node_id = flags.create_cluster(&client).await?;
+
+            // The status line must not overwrite the unlock key.
+            status.clear();
+            flags.spec.apply_autolock(&client).await?;
+            node_id
         }
     };
 
@@ -144,7 +147,7 @@ async fn prepare(
         Ok(())
     });
     update.await.map_err(|error| client.convert_error(error))?;
-    Ok(Prepared { client, context, facts, is_autolock_new })
+    Ok(Prepared { client, context, facts })
 }
 
 /// Returns the context for the host. Fails if its name is used by a context for another host.
@@ -171,7 +174,7 @@ fn ports(flags: &InitFlags) -> Result<Ports> {
     Ok(Ports { management: listen_port, data_path: data_path::resolve_port(flags.data_path_port)? })
 }
 
-async fn print_summary(prepared: &Prepared) -> Result<()> {
+fn print_summary(prepared: &Prepared) -> Result<()> {
     let hostname = &prepared.facts.hostname;
     output::line(match prepared.facts.membership {
         Some(_) => format!("{hostname} is already a manager; its cluster was not changed."),
@@ -181,10 +184,5 @@ async fn print_summary(prepared: &Prepared) -> Result<()> {
     output::line(format_args!("Current context is now \"{}\".\n", prepared.context.name))?;
     output::line("To add nodes to this swarm, run the following command:\n")?;
     output::line("    swarmctl node add USER@HOST...")?;
-
-    if prepared.is_autolock_new {
-        output::line("")?;
-        unlock_key::print_key(&prepared.client).await?;
-    }
     Ok(())
 }
