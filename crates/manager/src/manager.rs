@@ -188,6 +188,11 @@ impl Manager {
         context.credentials = Some(config.credentials.clone());
         context.sops = config.storage.as_ref().map(|storage| storage.sops.clone());
 
+        let saved_keys_version = watch::Sender::new(0);
+        if config.storage.is_some() {
+            context.saved_keys_version = Some(saved_keys_version.subscribe());
+        }
+
         let environment = Environment {
             replica: replica.clone(),
             clock: config.clock.clone(),
@@ -230,7 +235,7 @@ impl Manager {
         }));
 
         manager.spawn_replica_monitor();
-        manager.spawn_controllers(config.storage, new_peers());
+        manager.spawn_controllers(config.storage, new_peers(), saved_keys_version);
         manager.spawn_term_runner(seed, leader_state, manager.term_controllers());
         if !needs_join {
             manager.bootstrap().await?;

@@ -155,6 +155,29 @@ fn key_takes_effect_only_after_it_was_printed() {
 
 #[test]
 #[ignore = "needs root"]
+fn concurrent_commands_do_not_succeed_with_different_first_keys() {
+    let cluster = Cluster::unjoined(1);
+    cluster.ctl("m1", &["init"]).ok();
+    let enable = || cluster.ctl("m1", &["update", "--autolock"]);
+
+    for _ in 0..10 {
+        let outcomes = std::thread::scope(|scope| {
+            let other = scope.spawn(enable);
+            [enable(), other.join().expect("thread should not panic")]
+        });
+
+        let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+        for outcome in outcomes {
+            let has_other_key = outcome.stdout.contains("SWMKEY") && !outcome.stdout.contains(&key);
+            assert_eq!(outcome.code != Some(0), has_other_key, "{outcome:?}");
+        }
+
+        cluster.ctl("m1", &["update", "--autolock=false"]).ok();
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn init_with_autolock_and_demotion_removes_keys() {
     let cluster = Cluster::unjoined(3);
     let output = cluster.ctl("m1", &["init", "--autolock"]).ok();

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_ca::{JoinToken, Root};
 use swarm_identity::tunnel_secret;
@@ -88,6 +89,10 @@ pub async fn update(
             Ok(id)
         })
         .await?;
+
+    if keys::must_wait_for_disk(stored_cluster(&before)?, &cluster, &request) {
+        keys::wait_until_saved(context, cluster.version()).await?;
+    }
 
     let after = context.store.view();
     let mut warnings = remote_access::warnings(&before, &after);

@@ -14,6 +14,7 @@ use swarm_ca::{RecoveryKey, UnlockKey};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, DATA_KEY_BYTES, Replica, StoreError, View};
+use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 use zeroize::Zeroizing;
 
@@ -97,17 +98,13 @@ enum SyncError {
     Reencrypt(#[source] StoreError),
 }
 
-/// Saves `keys`, then re-encrypts the store until no data key is pending.
-async fn sync_keys(
+/// Re-encrypts the store until no data key is pending for `epoch`.
+async fn rotate_data_keys(
     key_store: &Arc<dyn KeyStore>,
     encrypted_store: &Arc<dyn EncryptedStore>,
-    keys: &ManagerKeys,
+    epoch: u64,
 ) -> Result<(), SyncError> {
-    let desired = keys.clone();
-    call_blocking(key_store, move |store| store.save(&desired)).await?;
-
     // The old key is deleted last, so the store remains readable if the manager crashes midway.
-    let epoch = keys.data_key_epoch;
     while let Some(key) =
         call_blocking(key_store, move |store| store.pending_data_key(epoch)).await?
     {
@@ -133,12 +130,27 @@ pub struct KeySync {
     key_store: Arc<dyn KeyStore>,
     encrypted_store: Arc<dyn EncryptedStore>,
     applied: Mutex<Option<ManagerKeys>>,
+    saved_version: watch::Sender<u64>,
 }
 
 impl KeySync {
-    /// Creates a controller that starts by saving the current keys.
-    pub fn new(key_store: Arc<dyn KeyStore>, encrypted_store: Arc<dyn EncryptedStore>) -> Self {
-        Self { key_store, encrypted_store, applied: Mutex::default() }
+    /// Creates a controller that starts by saving the current keys. `saved_version` receives the
+    /// latest version of the cluster object whose unlock key is in effect on this manager's disk.
+    pub fn new(
+        key_store: Arc<dyn KeyStore>,
+        encrypted_store: Arc<dyn EncryptedStore>,
+        saved_version: watch::Sender<u64>,
+    ) -> Self {
+        Self { key_store, encrypted_store, applied: Mutex::default(), saved_version }
+    }
+
+    async fn apply(&self, keys: &ManagerKeys) -> Result<(), SyncError> {
+        let desired = keys.clone();
+        call_blocking(&self.key_store, move |store| store.save(&desired)).await?;
+
+        // Clients need not wait for the re-encryption, which can be slow.
+        self.saved_version.send_replace(keys.version);
+        rotate_data_keys(&self.key_store, &self.encrypted_store, keys.data_key_epoch).await
     }
 }
 
@@ -159,10 +171,10 @@ impl Controller for KeySync {
     async fn run(&self, _: &str, keys: ManagerKeys) -> Result<Next, JobError> {
         // After a failure, the state of the disk is unknown.
         let applied = self.applied.lock().take();
-        if !applied.is_some_and(|applied| applied.same_keys(&keys)) {
-            sync_keys(&self.key_store, &self.encrypted_store, &keys)
-                .await
-                .map_err(JobError::failed)?;
+        if applied.is_some_and(|applied| applied.same_keys(&keys)) {
+            self.saved_version.send_replace(keys.version);
+        } else {
+            self.apply(&keys).await.map_err(JobError::failed)?;
         }
 
         *self.applied.lock() = Some(keys);
@@ -263,22 +275,18 @@ mod tests {
         )
     }
 
-    fn manager_keys(data_key_epoch: u64) -> ManagerKeys {
-        ManagerKeys { version: 1, unlock_key: None, recovery_key: None, data_key_epoch }
-    }
-
     #[tokio::test]
     async fn saves_new_key_before_rotation_and_prunes_after() {
         let (fake_keys, _saved) = FakeKeyStore::new(0);
         let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 0);
         let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        sync_keys(&key_store, &store, &manager_keys(0)).await.unwrap();
+        rotate_data_keys(&key_store, &store, 0).await.unwrap();
         assert!(rotations.try_recv().is_err(), "no rotation should be requested");
-        sync_keys(&key_store, &store, &manager_keys(3)).await.unwrap();
+        rotate_data_keys(&key_store, &store, 3).await.unwrap();
         assert_eq!(rotations.recv().await.unwrap(), (3, vec![3, 0]));
         assert_eq!(fake_keys.data_key_ids(), [3]);
-        sync_keys(&key_store, &store, &manager_keys(3)).await.unwrap();
+        rotate_data_keys(&key_store, &store, 3).await.unwrap();
         assert!(rotations.try_recv().is_err(), "key should not be rotated twice");
     }
 
@@ -288,11 +296,11 @@ mod tests {
         let (encrypted, mut rotations) = fake_encrypted_store(&fake_keys, 2);
         let (key_store, store): (Arc<dyn KeyStore>, Arc<dyn EncryptedStore>) =
             (fake_keys.clone(), encrypted);
-        let error = sync_keys(&key_store, &store, &manager_keys(1)).await.unwrap_err().to_string();
+        let error = rotate_data_keys(&key_store, &store, 1).await.unwrap_err().to_string();
         assert!(error.contains("not now"), "{error}");
         assert_eq!(fake_keys.data_key_ids(), [1, 0]);
         // Another rotation is requested before the retry.
-        sync_keys(&key_store, &store, &manager_keys(2)).await.unwrap();
+        rotate_data_keys(&key_store, &store, 2).await.unwrap();
         let actual: Vec<_> = std::iter::from_fn(|| rotations.try_recv().ok()).collect();
         assert_eq!(actual, [(1, vec![1, 0]), (1, vec![1, 0]), (2, vec![2, 1])]);
         assert_eq!(fake_keys.data_key_ids(), [2]);
@@ -322,7 +330,8 @@ mod tests {
         let (encrypted, _) = fake_encrypted_store(&fake_keys, 0);
         let cancel = CancellationToken::new();
         let mut controllers = swarm_controller::Controllers::default();
-        controllers.add(KeySync::new(fake_keys, encrypted));
+        let (version_sender, mut saved_version) = watch::channel(0);
+        controllers.add(KeySync::new(fake_keys, encrypted, version_sender));
         let running = tokio::spawn(controllers.run(
             store.clone(),
             Clock::system(),
@@ -330,7 +339,9 @@ mod tests {
             cancel.clone(),
         ));
         write_cluster_keys(&store, false, 1).await;
-        assert_eq!(saved.recv().await.unwrap().unlock_key, None);
+        // The version is not published by the two attempts that fail.
+        saved_version.changed().await.unwrap();
+        assert_eq!(saved.try_recv().unwrap().unlock_key, None);
         write_cluster_keys(&store, true, 1).await;
         let key = saved.recv().await.unwrap().unlock_key.unwrap();
         assert_eq!(key.bytes(), &[1; 32]);

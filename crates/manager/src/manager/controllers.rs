@@ -9,6 +9,7 @@ use swarm_controller::Controllers;
 use swarm_identity::cluster_keys::KeySync;
 use swarm_identity::revoke::Revocation;
 use swarm_raft_store::Replica;
+use tokio::sync::watch;
 
 use super::{Manager, NodeStorage, PeerChannels};
 use crate::feature::Features;
@@ -21,7 +22,12 @@ use crate::snapshot::schedule::SnapshotScheduler;
 
 impl Manager {
     /// Starts the controllers that run regardless of leadership.
-    pub(super) fn spawn_controllers(&self, storage: Option<NodeStorage>, peers: PeerChannels) {
+    pub(super) fn spawn_controllers(
+        &self,
+        storage: Option<NodeStorage>,
+        peers: PeerChannels,
+        saved_keys_version: watch::Sender<u64>,
+    ) {
         let replica = &self.0.replica;
         let clock = &self.0.clock;
         let mut controllers = manager_controllers(
@@ -42,7 +48,8 @@ impl Manager {
             peers,
         });
         if let Some(storage) = storage {
-            controllers.add(KeySync::new(storage.key_store, Arc::new(replica.clone())));
+            let encrypted_store = Arc::new(replica.clone());
+            controllers.add(KeySync::new(storage.key_store, encrypted_store, saved_keys_version));
         }
 
         let statuses = self.0.controller_statuses.clone();

@@ -18,6 +18,9 @@ const VOLUME_WARNING: &str = "their tasks start only when every node has reconne
 /// Effect of a recovery on revoked credentials.
 const ACCESS_WARNING: &str = "the nodes, clients and join tokens in this state are valid, even if \
     they were removed or rotated later; if so, repeat that after the recovery";
+/// Effect of a recovery on autolock.
+const AUTOLOCK_WARNING: &str = "the manager starts unlocked once, and then requires the unlock key \
+    in this state; run 'swarmctl unlock-key' to display that key before the next restart";
 
 /// Formats the recovery plan as text.
 pub fn format_plan(
@@ -33,6 +36,11 @@ pub fn format_plan(
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
     write_field(&mut text, "Volumes", VOLUME_WARNING);
     write_field(&mut text, "Access", ACCESS_WARNING);
+
+    let spec = recovered.view.cluster().and_then(|cluster| cluster.spec.as_ref());
+    if spec.is_some_and(|spec| spec.autolock) {
+        write_field(&mut text, "Autolock", AUTOLOCK_WARNING);
+    }
 
     let node = if recovered.contains_node(Id::new(&manager.node_id)) {
         let hostname = recovered.hostname(Id::new(&manager.node_id));

@@ -61,13 +61,31 @@ pub async fn enable_autolock(client: &Client) -> Result<()> {
     }
 
     let key = generate_and_print_key(false)?;
-    update_cluster(client, |request| {
-        request.spec.get_or_insert_default().autolock = true;
-        request.new_unlock_key = key.bytes().to_vec();
-    })
-    .await
-    .context("keep the unlock key, because autolock may have been enabled")?;
+    let current_key = send_first_key(client, &key)
+        .await
+        .context("keep the unlock key, because autolock may have been enabled")?;
+
+    if current_key != Some(key) {
+        bail!(
+            "the printed key is not in effect, because another client has changed autolock: run \
+             'swarmctl unlock-key' to display the current key"
+        );
+    }
     Ok(())
+}
+
+/// Enables autolock with `key`, unless another client was faster. Returns the key in effect.
+async fn send_first_key(client: &Client, key: &UnlockKey) -> Result<Option<UnlockKey>> {
+    update_cluster(client, |request| {
+        let spec = request.spec.get_or_insert_default();
+        if !spec.autolock {
+            spec.autolock = true;
+            request.new_unlock_key = key.bytes().to_vec();
+        }
+    })
+    .await?;
+
+    fetch_key(client).await
 }
 
 /// Returns the current key, or `None` if autolock is disabled.

@@ -14,6 +14,8 @@ use crate::context::{ControlContext, stored_cluster};
 const MIN_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of retained snapshots. Each contains the full state.
 const MAX_SNAPSHOT_RETENTION: u32 = 1000;
+/// Maximum time that an update waits for the leader to apply an unlock key to its disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the unlock key, which is empty if autolock is off.
 pub async fn get_unlock_key(
@@ -43,7 +45,7 @@ pub async fn get_recovery_key(
 /// Generates or clears keys as required by the request and by the spec of `cluster`, which must
 /// already be updated. Turning autolock on creates an unlock key, and turning it off clears it.
 pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(), ApiError> {
-    let autolock = cluster.spec.as_ref().is_some_and(|spec| spec.autolock);
+    let autolock = has_autolock(cluster);
     let replace_unlock_key = request.rotate_unlock_key || !request.new_unlock_key.is_empty();
     if replace_unlock_key && !autolock {
         return Err(ApiError::Conflict("cannot rotate because autolock is not turned on".into()));
@@ -81,6 +83,38 @@ fn new_unlock_key(request: &UpdateClusterRequest) -> Result<UnlockKey, ApiError>
     UnlockKey::from_slice(bytes).ok_or_else(|| {
         ApiError::Invalid(format!("the new unlock key must have 32 bytes, got {}", bytes.len()))
     })
+}
+
+fn has_autolock(cluster: &Cluster) -> bool {
+    cluster.spec.as_ref().is_some_and(|spec| spec.autolock)
+}
+
+/// Returns whether the response to an update must wait for [`wait_until_saved`], because the client
+/// may discard the previous unlock key on success. A key that the manager has generated is the
+/// exception: it is lost in a crash until the client has fetched it, so a delay adds to that risk.
+pub fn must_wait_for_disk(
+    before: &Cluster,
+    after: &Cluster,
+    request: &UpdateClusterRequest,
+) -> bool {
+    let is_disabled = has_autolock(before) && !has_autolock(after);
+    is_disabled || !request.new_unlock_key.is_empty()
+}
+
+/// Waits until this manager has applied the keys of `version` of the cluster object to its disk.
+pub async fn wait_until_saved(context: &ControlContext, version: u64) -> Result<(), ApiError> {
+    let Some(mut saved_version) = context.saved_keys_version.clone() else { return Ok(()) };
+
+    let saved = saved_version.wait_for(|saved| *saved >= version);
+    match tokio::time::timeout(SAVE_TIMEOUT, saved).await {
+        Ok(Ok(_)) => Ok(()),
+        // The write is committed, so this is not an error that invites a retry.
+        Ok(Err(_)) | Err(_) => Err(ApiError::Internal(
+            "the autolock change is stored, but the leader has not applied it to its disk yet: \
+             keep the previous unlock key, and run 'swarmctl doctor'"
+                .into(),
+        )),
+    }
 }
 
 fn internal_error(error: CaError) -> ApiError {
@@ -165,6 +199,33 @@ mod tests {
         let valid = UpdateClusterRequest { new_unlock_key: vec![7; 32], ..Default::default() };
         let result = rotate(&mut cluster(false), &valid);
         assert!(matches!(result, Err(ApiError::Conflict(_))), "{result:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn update_succeeds_only_after_the_key_is_on_disk() {
+        let (saved_version, receiver) = tokio::sync::watch::channel(0);
+        let mut context = crate::testing::test_context().await;
+        context.saved_keys_version = Some(receiver);
+
+        let update = async |autolock, new_unlock_key| {
+            let view = context.store.view();
+            let current = stored_cluster(&view).unwrap();
+            let request = UpdateClusterRequest {
+                version: current.meta.as_ref().unwrap().version,
+                spec: Some(ClusterSpec { autolock, ..current.spec.clone().unwrap() }),
+                new_unlock_key,
+                ..Default::default()
+            };
+            crate::cluster::update(&context, request).await
+        };
+
+        for (autolock, key) in [(true, vec![1; 32]), (true, vec![2; 32]), (false, Vec::new())] {
+            let result = update(autolock, key).await;
+            assert!(matches!(result, Err(ApiError::Internal(_))), "{result:?}");
+        }
+
+        saved_version.send_replace(u64::MAX);
+        update(true, vec![3; 32]).await.unwrap();
     }
 
     #[test]
