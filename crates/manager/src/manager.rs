@@ -17,7 +17,7 @@ use swarm_ca::{Caller, Credentials};
 use swarm_control::{ControlContext, Sops};
 use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
-use swarm_identity::cluster_keys::KeyStore;
+use swarm_identity::cluster_keys::{KeyStore, SavedKeys};
 use swarm_raft_store::{
     Commit, DataKeys, Lagged, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
 };
@@ -189,8 +189,9 @@ impl Manager {
         context.sops = config.storage.as_ref().map(|storage| storage.sops.clone());
 
         let saved_keys_version = watch::Sender::new(0);
-        if config.storage.is_some() {
-            context.saved_keys_version = Some(saved_keys_version.subscribe());
+        if let Some(storage) = &config.storage {
+            let key_store = Arc::clone(&storage.key_store);
+            context.saved_keys = Some(SavedKeys::new(key_store, saved_keys_version.subscribe()));
         }
 
         let environment = Environment {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_ca::{JoinToken, Root};
 use swarm_identity::tunnel_secret;
@@ -90,9 +89,7 @@ pub async fn update(
         })
         .await?;
 
-    if keys::must_wait_for_disk(stored_cluster(&before)?, &cluster, &request) {
-        keys::wait_until_saved(context, cluster.version()).await?;
-    }
+    keys::confirm_unlock_key(context, stored_cluster(&before)?, &cluster, &request).await?;
 
     let after = context.store.view();
     let mut warnings = remote_access::warnings(&before, &after);

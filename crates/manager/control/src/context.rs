@@ -14,9 +14,9 @@ use swarm_api::object::Stored;
 use swarm_api::version::MinorVersion;
 use swarm_api::{ApiClient, Cluster, ManagerStatus, Node, id};
 use swarm_controller::clock::Clock;
+use swarm_identity::cluster_keys::SavedKeys;
 use swarm_raft_store::{Store, View};
 use swarm_rpc::{request_id, version_skew};
-use tokio::sync::watch;
 use tonic::{Request, Status};
 
 use crate::Sops;
@@ -39,9 +39,8 @@ pub struct ControlContext {
     pub credentials: Option<swarm_ca::Credentials>,
     /// `None` if this manager cannot run helper processes.
     pub sops: Option<Arc<dyn Sops>>,
-    /// Latest version of the cluster object whose unlock key is in effect on this manager's disk.
     /// `None` if this manager stores no keys.
-    pub saved_keys_version: Option<watch::Receiver<u64>>,
+    pub saved_keys: Option<SavedKeys>,
     pub write_checks: WriteChecks,
     pub(crate) statuses: StatusCache,
     pub(crate) pinned_views: PinnedViews,
@@ -64,7 +63,7 @@ impl ControlContext {
             user: String::new(),
             credentials: None,
             sops: None,
-            saved_keys_version: None,
+            saved_keys: None,
             write_checks: WriteChecks::default(),
             statuses: StatusCache::default(),
             pinned_views: PinnedViews::default(),

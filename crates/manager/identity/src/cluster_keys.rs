@@ -68,12 +68,42 @@ pub trait KeyStore: Send + Sync + 'static {
     /// Durably rewraps the manager's files with `keys`. Blocking; retried on error.
     fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError>;
 
+    /// Returns whether the manager's files are durably protected by `unlock_key`, or unprotected if
+    /// it is `None`. False while a change is incomplete. Does not block.
+    fn is_in_effect(&self, unlock_key: Option<&UnlockKey>) -> bool;
+
     /// Returns the pending data key, if any: a new key if `epoch` has increased, or the key of an
     /// interrupted rotation. The key is persisted alongside the old one before returning. Blocking.
     fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError>;
 
     /// Deletes all data keys except the latest. Blocking.
     fn prune_data_keys(&self) -> Result<(), KeyStoreError>;
+}
+
+/// Read-only view of the keys on a manager's disk.
+#[derive(Clone)]
+pub struct SavedKeys {
+    key_store: Arc<dyn KeyStore>,
+    version: watch::Receiver<u64>,
+}
+
+impl SavedKeys {
+    /// `version` receives the versions that [`KeySync`] has saved to `key_store`.
+    pub fn new(key_store: Arc<dyn KeyStore>, version: watch::Receiver<u64>) -> Self {
+        Self { key_store, version }
+    }
+
+    /// See [`KeyStore::is_in_effect`].
+    pub fn is_in_effect(&self, unlock_key: Option<&UnlockKey>) -> bool {
+        self.key_store.is_in_effect(unlock_key)
+    }
+
+    /// Waits until the keys of `version` of the cluster object, or later ones, are saved. Fails if
+    /// the manager stops first.
+    pub async fn wait_for(&self, version: u64) -> Result<(), watch::error::RecvError> {
+        self.version.clone().wait_for(|saved| *saved >= version).await?;
+        Ok(())
+    }
 }
 
 /// Storage that is encrypted with the data key.
@@ -225,6 +255,10 @@ mod tests {
                 return Err("the disk is full".into());
             }
             self.sender.send(keys.clone()).map_err(Into::into)
+        }
+
+        fn is_in_effect(&self, _: Option<&UnlockKey>) -> bool {
+            false
         }
 
         fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError> {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use swarm_ca::UnlockKey;
 use swarm_identity::cluster_keys::{DataKey, KeyStore, KeyStoreError, ManagerKeys};
 
 use crate::membership::certificate::CertificateRenewer;
@@ -52,6 +53,10 @@ impl NodeKeyStore {
 impl KeyStore for NodeKeyStore {
     fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError> {
         Ok(self.apply(keys)?)
+    }
+
+    fn is_in_effect(&self, unlock_key: Option<&UnlockKey>) -> bool {
+        self.state.vault().is_applied(unlock_key)
     }
 
     fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError> {

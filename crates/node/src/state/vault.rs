@@ -246,7 +246,7 @@ impl Vault {
     }
 
     /// Returns whether all secrets are already protected by `unlock_key`, or by none.
-    fn is_applied(&self, unlock_key: Option<&UnlockKey>) -> bool {
+    pub fn is_applied(&self, unlock_key: Option<&UnlockKey>) -> bool {
         let state = self.state.lock();
         let current = state.autolock.as_ref().map(|autolock| &autolock.unlock_key);
         current == unlock_key && !state.rotating

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_ca::{CaError, RecoveryKey, UnlockKey};
 use swarm_rpc::prelude::*;
@@ -23,8 +24,7 @@ pub async fn get_unlock_key(
     _: GetUnlockKeyRequest,
 ) -> Result<GetUnlockKeyResponse, ApiError> {
     let view = context.view().await?;
-    let cluster = stored_cluster(&view)?;
-    let key = cluster.keys.as_ref().and_then(|keys| UnlockKey::from_slice(&keys.unlock_key));
+    let key = stored_unlock_key(stored_cluster(&view)?);
     Ok(GetUnlockKeyResponse { unlock_key: key.map(|key| key.to_string()).unwrap_or_default() })
 }
 
@@ -89,29 +89,40 @@ fn has_autolock(cluster: &Cluster) -> bool {
     cluster.spec.as_ref().is_some_and(|spec| spec.autolock)
 }
 
-/// Returns whether the response to an update must wait for [`wait_until_saved`], because the client
-/// may discard the previous unlock key on success. A key that the manager has generated is the
-/// exception: it is lost in a crash until the client has fetched it, so a delay adds to that risk.
-pub fn must_wait_for_disk(
+/// Returns `None` if autolock is off.
+fn stored_unlock_key(cluster: &Cluster) -> Option<UnlockKey> {
+    UnlockKey::from_slice(&cluster.keys.as_ref()?.unlock_key)
+}
+
+/// Waits until the unlock key of `after`, the result of `request`, is in effect on this manager's
+/// disk, because the client may discard the previous key on success.
+pub async fn confirm_unlock_key(
+    context: &ControlContext,
     before: &Cluster,
     after: &Cluster,
     request: &UpdateClusterRequest,
-) -> bool {
-    let is_disabled = has_autolock(before) && !has_autolock(after);
-    is_disabled || !request.new_unlock_key.is_empty()
-}
+) -> Result<(), ApiError> {
+    let Some(saved_keys) = &context.saved_keys else { return Ok(()) };
+    let key = stored_unlock_key(after);
+    let is_changed = key != stored_unlock_key(before);
 
-/// Waits until this manager has applied the keys of `version` of the cluster object to its disk.
-pub async fn wait_until_saved(context: &ControlContext, version: u64) -> Result<(), ApiError> {
-    let Some(mut saved_version) = context.saved_keys_version.clone() else { return Ok(()) };
+    // A key that the manager has generated is lost in a crash until the client has fetched it, and
+    // a delay would add to that risk.
+    if is_changed && key.is_some() && request.new_unlock_key.is_empty() {
+        return Ok(());
+    }
 
-    let saved = saved_version.wait_for(|saved| *saved >= version);
-    match tokio::time::timeout(SAVE_TIMEOUT, saved).await {
-        Ok(Ok(_)) => Ok(()),
+    // A request that changes nothing may repeat one that has failed below, so it is checked too.
+    if !is_changed && saved_keys.is_in_effect(key.as_ref()) {
+        return Ok(());
+    }
+
+    match tokio::time::timeout(SAVE_TIMEOUT, saved_keys.wait_for(after.version())).await {
+        Ok(Ok(())) => Ok(()),
         // The write is committed, so this is not an error that invites a retry.
         Ok(Err(_)) | Err(_) => Err(ApiError::Internal(
-            "the autolock change is stored, but the leader has not applied it to its disk yet: \
-             keep the previous unlock key, and run 'swarmctl doctor'"
+            "the update is stored, but the leader has not applied the latest autolock change to \
+             its disk yet: keep the previous unlock key, and run 'swarmctl doctor'"
                 .into(),
         )),
     }
@@ -145,6 +156,11 @@ pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use swarm_identity::cluster_keys::{DataKey, KeyStore, KeyStoreError, ManagerKeys, SavedKeys};
+    use tokio::sync::watch;
+
     use super::*;
 
     fn cluster(autolock: bool) -> Cluster {
@@ -201,31 +217,72 @@ mod tests {
         assert!(matches!(result, Err(ApiError::Conflict(_))), "{result:?}");
     }
 
+    /// A disk that is never written, and so stays without an unlock key.
+    struct StalledDisk;
+
+    impl KeyStore for StalledDisk {
+        fn save(&self, _: &ManagerKeys) -> Result<(), KeyStoreError> {
+            Err("the disk is stalled".into())
+        }
+
+        fn is_in_effect(&self, unlock_key: Option<&UnlockKey>) -> bool {
+            unlock_key.is_none()
+        }
+
+        fn pending_data_key(&self, _: u64) -> Result<Option<DataKey>, KeyStoreError> {
+            Ok(None)
+        }
+
+        fn prune_data_keys(&self) -> Result<(), KeyStoreError> {
+            Ok(())
+        }
+    }
+
+    async fn context_with_stalled_disk() -> (ControlContext, watch::Sender<u64>) {
+        let (saved_version, receiver) = watch::channel(0);
+        let mut context = crate::testing::test_context().await;
+        context.saved_keys = Some(SavedKeys::new(Arc::new(StalledDisk), receiver));
+        (context, saved_version)
+    }
+
+    async fn update(
+        context: &ControlContext,
+        autolock: bool,
+        new_unlock_key: &[u8],
+    ) -> Result<UpdateClusterResponse, ApiError> {
+        let view = context.store.view();
+        let current = stored_cluster(&view).unwrap();
+        let request = UpdateClusterRequest {
+            version: current.meta.as_ref().unwrap().version,
+            spec: Some(ClusterSpec { autolock, ..current.spec.clone().unwrap() }),
+            new_unlock_key: new_unlock_key.to_vec(),
+            ..Default::default()
+        };
+        crate::cluster::update(context, request).await
+    }
+
     #[tokio::test(start_paused = true)]
     async fn update_succeeds_only_after_the_key_is_on_disk() {
-        let (saved_version, receiver) = tokio::sync::watch::channel(0);
-        let mut context = crate::testing::test_context().await;
-        context.saved_keys_version = Some(receiver);
+        let (context, saved_version) = context_with_stalled_disk().await;
 
-        let update = async |autolock, new_unlock_key| {
-            let view = context.store.view();
-            let current = stored_cluster(&view).unwrap();
-            let request = UpdateClusterRequest {
-                version: current.meta.as_ref().unwrap().version,
-                spec: Some(ClusterSpec { autolock, ..current.spec.clone().unwrap() }),
-                new_unlock_key,
-                ..Default::default()
-            };
-            crate::cluster::update(&context, request).await
-        };
-
-        for (autolock, key) in [(true, vec![1; 32]), (true, vec![2; 32]), (false, Vec::new())] {
-            let result = update(autolock, key).await;
-            assert!(matches!(result, Err(ApiError::Internal(_))), "{result:?}");
+        // Enable autolock, repeat that, rotate the key, and disable autolock.
+        let changes: [(bool, &[u8]); 4] =
+            [(true, &[1; 32]), (true, &[]), (true, &[2; 32]), (false, &[])];
+        for (autolock, key) in changes {
+            let result = update(&context, autolock, key).await;
+            assert!(matches!(result, Err(ApiError::Internal(_))), "{key:?}: {result:?}");
         }
 
         saved_version.send_replace(u64::MAX);
-        update(true, vec![3; 32]).await.unwrap();
+        update(&context, true, &[3; 32]).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unchanged_and_generated_keys_do_not_wait_for_the_disk() {
+        let (context, _saved_version) = context_with_stalled_disk().await;
+
+        update(&context, false, &[]).await.unwrap();
+        update(&context, true, &[]).await.unwrap();
     }
 
     #[test]
