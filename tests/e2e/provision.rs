@@ -101,10 +101,21 @@ fn init_installs_local_binaries_with_sudo(hosts: &SshHosts) {
     fs::write(hosts.path("password"), SshHosts::PASSWORD).expect("failed to write file");
     assert_fails(&init("secured@m1"), &["sudo requires a password"]);
     assert_fails(&init("--sudo-password-file password secured@m1"), &["--grant-access"]);
-    let flags = "--sudo-password-file password --grant-access secured@m1";
-    assert!(init(flags).ok().contains("m1 is now a manager"));
-    assert!(init(flags).ok().contains("m1 is already a manager"));
+
+    let flags = "--sudo-password-file password --grant-access --autolock secured@m1";
+    let output = init(flags).ok();
+    assert!(output.contains("m1 is now a manager"), "{output}");
     assert_eq!(hosts.ctl("context show").ok(), "m1");
+
+    let key = hosts.ctl("unlock-key -q").ok();
+    assert!(output.contains(&key), "{output}");
+    let new_key = hosts.ctl("unlock-key --rotate -q").ok();
+    assert_eq!(hosts.ctl("unlock-key -q").ok(), new_key);
+    hosts.ctl("update --autolock=false").ok();
+
+    let repeated = init(flags);
+    assert!(repeated.stderr.contains("the cluster options were not applied"), "{repeated:?}");
+    assert!(repeated.ok().contains("m1 is already a manager"));
 }
 
 fn failed_hosts_are_left_unchanged(hosts: &SshHosts, initial: &str) {

@@ -2,7 +2,9 @@
 
 use support::{Cluster, Outcome, eventually};
 
-use super::{container_pids_on, ctl_with_input, node_rows, populate, restart};
+use super::{
+    container_pids_on, ctl_with_input, node_rows, populate, restart, save_snapshot, wait_nodes,
+};
 
 const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
     used. Please use \"swarmctl unlock\" to unlock it.";
@@ -122,6 +124,98 @@ fn locked_manager_rejects_requests_until_unlocked() {
         actual if actual.len() == 3 => Ok(()),
         actual => Err(format!("{actual:?}")),
     });
+}
+
+/// Checks that `swarmctl update FLAG` fails, also when it is repeated, until m1 can use its lock
+/// file again.
+fn update_with_unusable_lock_file(cluster: &Cluster, flag: &str) {
+    let path = cluster.state_dir("m1").join("cluster/lock.json");
+    let moved_path = path.with_extension("moved");
+    std::fs::rename(&path, &moved_path).expect("failed to move the lock file");
+    std::fs::create_dir(&path).expect("failed to create a directory");
+
+    for _ in 0..2 {
+        let error = cluster.ctl("m1", &["update", flag]).failure();
+        assert!(error.contains("keep the previous unlock key"), "{error}");
+    }
+
+    std::fs::remove_dir(&path).expect("failed to remove a directory");
+    std::fs::rename(&moved_path, &path).expect("failed to restore the lock file");
+    eventually("the change is confirmed", || {
+        let updated = cluster.ctl("m1", &["update", flag]);
+        if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn repeated_update_fails_until_the_change_is_on_disk() {
+    let cluster = Cluster::unjoined(1);
+    cluster.ctl("m1", &["init", "--autolock"]).ok();
+
+    update_with_unusable_lock_file(&cluster, "--autolock=false");
+    restart(&cluster, "m1");
+    wait_nodes(&cluster, "m1", &["m1 Ready Leader"]);
+
+    // The restarted manager rewrites its lock file, which must be finished before it is moved.
+    cluster.ctl("m1", &["update", "--autolock"]).ok();
+    cluster.ctl("m1", &["update", "--autolock=false"]).ok();
+
+    update_with_unusable_lock_file(&cluster, "--autolock");
+    restart(&cluster, "m1");
+    assert!(cluster.ctl("m1", &["info"]).ok().contains("Swarm: locked"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn manager_without_quorum_suggests_unlocking_the_others() {
+    let cluster = Cluster::new(2, 0);
+    cluster.ctl("m1", &["update", "--autolock"]).ok();
+    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    for node in ["m1", "m2"] {
+        wait_locked(&cluster, node, "");
+        restart(&cluster, node);
+    }
+
+    ctl_with_input(&cluster, "m1", &["unlock"], &key).ok();
+    eventually("m1 suggests to unlock m2", || {
+        let error = cluster.ctl("m1", &["config", "create", "c", "/etc/hostname"]).failure();
+        if error.contains("run 'swarmctl unlock' on it") { Ok(()) } else { Err(error) }
+    });
+
+    ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
+    eventually("the cluster has a leader", || cluster.leader("m1"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn snapshot_restores_a_cluster_whose_unlock_key_is_lost() {
+    let cluster = Cluster::new(1, 0);
+    cluster.ctl("m1", &["update", "--autolock"]).ok();
+    cluster.ctl("m1", &["secret", "create", "kept", "/etc/hostname"]).ok();
+    let (snapshot, recovery_key) = save_snapshot(&cluster, "m1");
+    cluster.lab().kill("m1").expect("failed to kill daemon");
+
+    let address = cluster.address("m1");
+    let recover = format!(
+        "cluster recover --from {} --key-file {} --state-dir {} --advertise-addr {address} \
+         --listen-addr {address}:2377 --hostname m1 --yes",
+        snapshot.display(),
+        recovery_key.display(),
+        cluster.state_dir("m1").display()
+    );
+    let plan = cluster.ctl("m1", &recover.split(' ').collect::<Vec<_>>()).ok();
+    assert!(plan.contains("run 'swarmctl unlock-key'"), "{plan}");
+
+    cluster.lab().start("m1").expect("failed to start daemon");
+    eventually("m1 starts unlocked", || cluster.leader("m1"));
+    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    wait_locked(&cluster, "m1", "");
+
+    restart(&cluster, "m1");
+    ctl_with_input(&cluster, "m1", &["unlock"], &key).ok();
+    eventually("m1 is the leader again", || cluster.leader("m1"));
+    assert_eq!(cluster.ctl("m1", &["secret", "ls", "--format", "{{.Name}}"]).ok(), "kept");
 }
 
 /// Runs `swarmctl` on m1 with a closed pipe as standard output.

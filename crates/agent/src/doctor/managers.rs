@@ -53,9 +53,9 @@ impl Check<Doctor> for ManagerSession {
 /// can compare it. The `validity` of the node's own certificate is the only evidence.
 fn report_no_session(validity: Range<SystemTime>, now: SystemTime, report: &mut Report) {
     let mut cause = "no manager is reachable from this node, or they have no leader".to_owned();
-    let mut remedy = "check that a majority of the managers are running and that their ports are \
-                      reachable; if their addresses have changed, run 'swarmctl cluster \
-                      set-managers ADDRESS' on this node"
+    let mut remedy = "check that a majority of the managers are running and unlocked, and that \
+                      their ports are reachable; if their addresses have changed, run 'swarmctl \
+                      cluster set-managers ADDRESS' on this node"
         .to_owned();
 
     if !validity.contains(&now) {

@@ -124,18 +124,24 @@ impl NotReadyReason {
             unreachable.push(format!("{name} at {addr}: {reason}"));
         }
 
-        format_quorum_message(group.len(), &unreachable)
+        let spec = view.cluster().and_then(|cluster| cluster.spec.as_ref());
+        let autolock = spec.is_some_and(|spec| spec.autolock);
+        format_quorum_message(group.len(), &unreachable, autolock)
     }
 }
 
-fn format_quorum_message(manager_count: usize, unreachable: &[String]) -> String {
+fn format_quorum_message(manager_count: usize, unreachable: &[String], autolock: bool) -> String {
     if unreachable.is_empty() {
         return "an election is in progress".into();
     }
+
+    // A locked manager cannot use its TLS key, so it looks the same as one that is down.
+    let unlock_hint =
+        if autolock { "if a manager has restarted, run 'swarmctl unlock' on it; " } else { "" };
     format!(
         "{} of {manager_count} managers are reachable and {} are required; no response from {}; \
-         if a manager's address has changed, specify it with 'swarmctl cluster set-managers \
-         ADDRESS'",
+         {unlock_hint}if a manager's address has changed, specify it with 'swarmctl cluster \
+         set-managers ADDRESS'",
         manager_count.saturating_sub(unreachable.len()),
         quorum(manager_count),
         unreachable.join(", ")
@@ -150,14 +156,17 @@ mod tests {
     fn message_lists_unreachable_managers_and_hint() {
         let unreachable =
             ["m2 at a:1: connection refused".to_owned(), "m3 at b:1: timed out".into()];
-        let message = format_quorum_message(3, &unreachable);
+        let message = format_quorum_message(3, &unreachable, false);
         assert_eq!(
             message,
             "1 of 3 managers are reachable and 2 are required; no response from m2 at a:1: \
              connection refused, m3 at b:1: timed out; if a manager's address has changed, \
              specify it with 'swarmctl cluster set-managers ADDRESS'"
         );
-        assert_eq!(format_quorum_message(1, &[]), "an election is in progress");
+        assert_eq!(format_quorum_message(1, &[], true), "an election is in progress");
+
+        let message = format_quorum_message(3, &unreachable, true);
+        assert!(message.contains("run 'swarmctl unlock' on it"), "{message}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `swarmctl unlock`.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_rpc::{LocalState, UnlockRequest};
 
@@ -21,7 +21,8 @@ impl UnlockFlags {
             _ => bail!("swarm is not locked"),
         }
 
-        let key = terminal::prompt_password("Enter unlock key: ")?;
+        let key = terminal::prompt_password("Enter unlock key: ")
+            .context("failed to read the unlock key")?;
         into_local_response(client.node().unlock(UnlockRequest { key }).await).map(drop)
     }
 }
