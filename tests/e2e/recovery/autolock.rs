@@ -139,6 +139,10 @@ fn update_with_unusable_lock_file(cluster: &Cluster, flag: &str) {
         assert!(error.contains("keep the previous unlock key"), "{error}");
     }
 
+    // This must not suggest that it has undone a pending `--autolock=false`.
+    let error = cluster.ctl("m1", &["update", "--autolock"]).failure();
+    assert!(error.contains("--autolock was not applied"), "{error}");
+
     std::fs::remove_dir(&path).expect("failed to remove a directory");
     std::fs::rename(&moved_path, &path).expect("failed to restore the lock file");
     eventually("the change is confirmed", || {

@@ -82,8 +82,9 @@ pub fn withhold_admin_details(problems: &mut [Problem]) {
             started_at: problem.started_at,
             node_id: problem.node_id.clone(),
             object: problem.object.as_ref().map(|object| Object::only(&object.kind)),
-            cause: "only admins can read the cause, through the leader".into(),
-            remedy: "run 'swarmctl doctor' as an admin on a manager, or check the swarmd log"
+            cause: "only admins can read the cause, once it has reached the leader".into(),
+            remedy: "check the swarmd log, or run 'swarmctl doctor' in a minute as an admin on a \
+                     manager"
                 .into(),
             ..Problem::default()
         };

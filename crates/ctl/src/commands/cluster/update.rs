@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_api::{
     AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns, docker_socket, duration,
@@ -261,11 +261,20 @@ impl SpecFlags {
 
     /// Updates the cluster spec, except that it does not [enable autolock](Self::apply_autolock).
     pub async fn apply_to_cluster(&self, client: &Client) -> Result<()> {
-        if self.has_changes() {
-            update_cluster(client, |request| {
-                self.apply_to_spec(request.spec.get_or_insert_default());
-            })
-            .await?;
+        if !self.has_changes() {
+            return Ok(());
+        }
+
+        let result = update_cluster(client, |request| {
+            self.apply_to_spec(request.spec.get_or_insert_default());
+        })
+        .await;
+
+        // An error can say that the update is stored, which does not include autolock.
+        if self.autolock == Some(true) {
+            result.context("--autolock was not applied")?;
+        } else {
+            result?;
         }
         Ok(())
     }

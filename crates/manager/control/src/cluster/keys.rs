@@ -122,7 +122,7 @@ pub async fn confirm_unlock_key(
         // The write is committed, so this is not an error that invites a retry.
         Ok(Err(_)) | Err(_) => Err(ApiError::Internal(
             "the update is stored, but the leader has not applied the latest autolock change to \
-             its disk yet: keep the previous unlock key, and run 'swarmctl doctor'"
+             its disk yet: keep the previous unlock key, and check the leader's log"
                 .into(),
         )),
     }
