@@ -11,8 +11,8 @@
 //! - [`convert`]: the process's side of a conversion.
 //! - [`sops`]: the messages for age keys and SOPS files.
 //!
-//! Only the binary uses `swarm-git-sandbox`, so that `swarmctl` does not require libseccomp. The
-//! same applies to `swarm-sops`.
+//! The binary is in `swarm-stack-helper`, so that the daemon and `swarmctl` do not depend on the
+//! libraries that only the binary uses, such as `age`.
 //!
 //! The confinement requires Linux. On other platforms, this crate has only the types of a conversion
 //! and a [`Converter`] that rejects every request.

@@ -82,6 +82,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-scan",
     "swarm-signature",
     "swarm-sim",
+    "swarm-stack-helper",
     "swarm-stack-source",
     "swarm-standalone",
     "swarm-support-bundle",
