@@ -1,12 +1,16 @@
-//! Regression tests for differences from Docker Engine 28.5.2, with one module per area.
+//! Compatibility with Docker Engine 28.5.2, with one module per area. [`commands`] compares
+//! `swarmctl` with the `docker` command, and [`responses`] compares the API with recordings.
 
 mod build;
+mod commands;
+mod containers;
 mod create;
 mod images;
 mod logs;
 mod mounts;
 mod mounts_host_paths;
 mod network;
+mod responses;
 mod runtime;
 mod swarm;
 

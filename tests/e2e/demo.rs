@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use support::{Cluster, Outcome, binary, eventually, fetch, get, workspace};
+use support::docker::DockerCli;
+use support::{Cluster, Outcome, binary, cases, eventually, fetch, get, workspace};
+
+use crate::docs;
 
 /// Loads the demo images on m1, building them from Debian packages if necessary.
-pub fn load_images(cluster: &Cluster) {
+fn load_images(cluster: &Cluster) {
     let dir = workspace().join("target/images/demo");
     let mut build = Command::new("sh");
     build.arg(workspace().join("deploy/demo/images.sh")).arg(&dir).arg(binary("demo-web"));
@@ -29,19 +32,59 @@ fn visits(page: &str) -> u64 {
     digits.parse().unwrap_or_else(|_| panic!("{page}"))
 }
 
-/// Starts three nodes and deploys the demo stack, as in the quickstart.
-pub fn deploy_demo() -> Cluster {
+#[test]
+#[ignore = "needs root, curl, docker"]
+fn demo_stack_runs() {
     let cluster = Cluster::new(3, 0);
     load_images(&cluster);
-    let deploy = "swarmctl stack deploy -q -c deploy/demo/compose.yaml demo";
-    Outcome::run(cluster.shell_command("m1", deploy).current_dir(workspace())).ok();
-    cluster
+
+    cases!(cluster, [docker_deploys_and_removes_it, serves_page_and_keeps_counter, readme]);
 }
 
-#[test]
-#[ignore = "needs root, curl"]
-fn demo_stack_serves_page_and_persists_counter() {
-    let cluster = deploy_demo();
+fn docker_deploys_and_removes_it(cluster: &Cluster) {
+    let docker = DockerCli::for_node(cluster, "m1");
+    let dir = workspace().join("deploy/demo");
+
+    // Older CLI releases reject a file without a version.
+    let deploy = "(echo 'version: \"3.9\"'; cat compose.yaml) | docker stack deploy -c - demo";
+    docker.shell(&format!("cd '{}' && {deploy}", dir.display())).ok();
+    eventually("all services are running", || {
+        let line = "docker stack services --format '{{.Name}} {{.Replicas}}' demo";
+        match docker.shell(line).ok() {
+            output if output == "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3" => Ok(()),
+            other => Err(other),
+        }
+    });
+
+    let page = eventually("the page is served", || get(&cluster.address("m1"), 8080));
+    assert!(page.contains("visits: "), "{page}");
+    let log = docker.shell("docker service logs demo_web").ok();
+    assert!(log.contains("listening on port 8000"), "{log}");
+
+    docker.shell("docker stack rm demo").ok();
+    eventually("all containers and networks are removed", || {
+        let networks = docker.shell("docker network ls -q --filter name=demo").ok();
+        match cluster.shim_pids() {
+            shims if shims.is_empty() && networks.is_empty() => Ok(()),
+            shims => Err(format!("{shims:?} {networks}")),
+        }
+    });
+}
+
+/// Deploys the stack as the quickstart does.
+fn deploy(cluster: &Cluster) {
+    let deploy = "swarmctl stack deploy -q -c deploy/demo/compose.yaml demo";
+    Outcome::run(cluster.shell_command("m1", deploy).current_dir(workspace())).ok();
+}
+
+/// Runs last, because the README's commands kill a manager.
+fn readme(cluster: &Cluster) {
+    deploy(cluster);
+    docs::run("README.md", cluster);
+}
+
+fn serves_page_and_keeps_counter(cluster: &Cluster) {
+    deploy(cluster);
     let services = "swarmctl stack services --format '{{.Name}} {{.Replicas}}' demo";
     let services = cluster.shell("m2", services).ok();
     assert_eq!(services, "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3");

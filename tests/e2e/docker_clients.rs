@@ -4,12 +4,8 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
-use support::{
-    BackgroundProcess, Cluster, Outcome, Terminal, eventually, fetch, find_tool, get, workspace,
-};
+use support::{BackgroundProcess, Cluster, Terminal, eventually, fetch, find_tool};
 use tempfile::TempDir;
-
-use crate::demo;
 
 /// Traefik's published port.
 const TRAEFIK_PORT: u16 = 8089;
@@ -160,39 +156,4 @@ fn sen_lists_task_container_and_shows_logs() {
     terminal.wait_for("web.1.");
     terminal.type_keys("l");
     terminal.wait_for("hello world");
-}
-
-#[test]
-#[ignore = "needs root, docker"]
-fn docker_cli_deploys_and_removes_demo_stack() {
-    let docker = find_tool("docker");
-    let cluster = Cluster::new(1, 0);
-    demo::load_images(&cluster);
-    let home = TempDir::new().expect("failed to create temp directory");
-    let docker = |line: &str| {
-        let mut command = Command::new("sh");
-        command.args(["-c", line]).current_dir(workspace().join("deploy/demo"));
-        command.env("docker", &docker).env("DOCKER_CONFIG", home.path());
-        Outcome::run(command.env("DOCKER_HOST", docker_host(&cluster)))
-    };
-    // Older CLI releases reject a file without a version.
-    let deploy = "(echo 'version: \"3.9\"'; cat compose.yaml) | $docker stack deploy -c - demo";
-    docker(deploy).ok();
-    eventually("all services are running", || {
-        let line = "$docker stack services --format '{{.Name}} {{.Replicas}}' demo";
-        match docker(line).ok() {
-            output if output == "demo_nginx 1/1\ndemo_redis 1/1\ndemo_web 3/3" => Ok(()),
-            other => Err(other),
-        }
-    });
-    let address = cluster.address("m1");
-    let page = eventually("the page is served", || get(&address, 8080));
-    assert!(page.contains("visits: "), "{page}");
-    let log = docker("$docker service logs demo_web").ok();
-    assert!(log.contains("listening on port 8000"), "{log}");
-    docker("$docker stack rm demo").ok();
-    eventually("all containers are removed", || match cluster.shim_pids() {
-        shims if shims.is_empty() => Ok(()),
-        shims => Err(format!("{shims:?}")),
-    });
 }

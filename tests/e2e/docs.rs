@@ -1,4 +1,4 @@
-//! Runs the commands of the README, the tutorials and the how-to guides.
+//! Runs the commands of the tutorials and the how-to guides. The README runs in [`crate::demo`].
 //!
 //! Starting a cluster is the main cost, so the pages of a topic share one. A page therefore removes
 //! its services, and one that changes the cluster's settings runs after those that it would affect.
@@ -8,7 +8,6 @@
 //! A test supplies only what a page names as a prerequisite, such as a Git repository.
 
 mod page;
-mod structure;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -23,12 +22,12 @@ use tempfile::TempDir;
 
 use self::page::Page;
 use crate::managed_plugins::{Rclone, wait_until_advertised};
-use crate::{demo, provision, volume_plugins};
+use crate::{provision, volume_plugins};
 
 const TUTORIAL_LAB: &str = "tour";
 
 /// Runs a page that has no prerequisites. Returns the commands and their output.
-fn run(path: &str, cluster: &Cluster) -> String {
+pub fn run(path: &str, cluster: &Cluster) -> String {
     Page::open(path).run(cluster)
 }
 
@@ -80,12 +79,6 @@ fn web_application_tutorial() {
     let output = page.run(&cluster);
 
     page.assert_sample_output(&output);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn readme() {
-    run("README.md", &demo::deploy_demo());
 }
 
 #[test]

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{TcpStream, UdpSocket};
-use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use support::{Cluster, eventually, get};
@@ -138,49 +136,4 @@ fn update_publishes_and_unpublishes_ports() {
     eventually("the port is open", || get(&cluster.address("m1"), 8085));
     cluster.shell("m1", "swarmctl service update -q --publish-rm 80 web").ok();
     eventually("the port is closed", || check_closed(&cluster.address("m1"), 8085));
-}
-
-#[test]
-#[ignore = "needs root"]
-fn no_requests_fail_during_rolling_update() {
-    let cluster = Cluster::with_busybox(1, 2);
-    let create = "swarmctl service create -d --name web --publish 8086:80 --replicas 2 \
-                  --update-order start-first --update-monitor 1ms \
-                  --health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 200ms \
-                  busybox sh -c 'mkdir -p /w; hostname >/w/index.html; \
-                  trap \"sleep 1; exit 0\" TERM; httpd -f -p 80 -h /w & wait'";
-    cluster.shell("m1", create).ok();
-    cluster.wait_running("m1", "web", 2);
-    let addresses = ["m1", "w1", "w2"].map(|node| cluster.address(node));
-    eventually("every node responds", || {
-        addresses.iter().try_for_each(|address| get(address, 8086).map(drop))
-    });
-    let stop = AtomicBool::new(false);
-    let (sent, failed) = std::thread::scope(|scope| {
-        let client = scope.spawn(|| {
-            let (mut sent, mut failed) = (0, Vec::new());
-            for address in addresses.iter().cycle() {
-                if stop.load(Ordering::Relaxed) {
-                    break;
-                }
-                sent += 1;
-                failed.extend(get(address, 8086).err());
-            }
-            (sent, failed)
-        });
-        let update = cluster.shell("m1", "swarmctl service update -q --force web");
-        let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            eventually("the old tasks have stopped", || {
-                let count = cluster.service_containers("web").len();
-                if count == 2 { Ok(()) } else { Err(format!("{count}")) }
-            });
-        }));
-        // Set the flag even after a panic; otherwise the client thread never exits.
-        stop.store(true, Ordering::Relaxed);
-        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        update.ok();
-        client.join().unwrap()
-    });
-    assert!(sent > 20, "{sent}");
-    assert!(failed.is_empty(), "{} of {sent} failed: {failed:?}", failed.len());
 }

@@ -1,6 +1,7 @@
-//! Rolling updates: order, delay and failure handling.
+//! Rolling updates with real containers: their order, and what a user sees when they fail. The
+//! orchestrator's tests cover the combinations of parallelism, delays and failure actions.
 
-use support::{Cluster, eventually};
+use support::{Cluster, cases, eventually};
 
 /// Arguments for a task that appends its start and stop, with the version `$V`, to a journal file
 /// on a volume shared by all tasks.
@@ -32,53 +33,61 @@ const FAILING_UPDATE: &str = "swarmctl service update --args 'sh -c \"exit 1\"' 
 
 #[test]
 #[ignore = "needs root"]
-fn stop_first_stops_old_task_before_starting_new() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(&cluster, "--update-order stop-first");
-    cluster.wait_running("m1", "web", 1);
-    cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    assert_eq!(read_journal(&cluster), ["start old", "stop old", "start new"]);
+fn updates_replace_tasks_in_order() {
+    cases!(
+        Cluster::with_busybox(1, 0),
+        before_each = remove_journal_service,
+        [
+            stop_first_stops_old_task_before_starting_new,
+            start_first_starts_new_task_before_stopping_old,
+            invalid_image_or_command_keeps_old_task_running,
+        ]
+    );
 }
 
 #[test]
 #[ignore = "needs root"]
-fn start_first_starts_new_task_before_stopping_old() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(&cluster, "--update-order start-first");
+fn failed_updates_are_reported() {
+    cases!(
+        Cluster::with_busybox(1, 0),
+        before_each = remove_journal_service,
+        [
+            failed_update_pauses_and_keeps_remaining_tasks,
+            failed_update_rolls_back_when_configured,
+            create_fails_when_service_cannot_converge,
+        ]
+    );
+}
+
+fn remove_journal_service(cluster: &Cluster) {
+    cluster.shell("m1", "swarmctl service ls -q | xargs -r swarmctl service rm").ok();
+
+    eventually("the journal is removed", || {
+        let removal = cluster.shell("m1", "swarmctl volume ls -q | xargs -r swarmctl volume rm");
+        if removal.code == Some(0) { Ok(()) } else { Err(removal.stderr) }
+    });
+}
+
+fn stop_first_stops_old_task_before_starting_new(cluster: &Cluster) {
+    create_journal_service(cluster, "--update-order stop-first");
+    cluster.wait_running("m1", "web", 1);
+    cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
+    assert_eq!(read_journal(cluster), ["start old", "stop old", "start new"]);
+}
+
+fn start_first_starts_new_task_before_stopping_old(cluster: &Cluster) {
+    create_journal_service(cluster, "--update-order start-first");
     cluster.wait_running("m1", "web", 1);
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
     let log = eventually("the old task has stopped", || {
-        let log = read_journal(&cluster);
+        let log = read_journal(cluster);
         if log.len() == 3 { Ok(log) } else { Err(format!("{log:?}")) }
     });
     assert_eq!(log, ["start old", "start new", "stop old"]);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn update_respects_parallelism() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(
-        &cluster,
-        "--replicas 6 --update-parallelism 2 --update-order stop-first",
-    );
-    cluster.wait_running("m1", "web", 6);
-    cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    let log = read_journal(&cluster);
-    let (mut running, mut min_running) = (6, 6);
-    for line in log.iter().skip_while(|line| !line.starts_with("stop")) {
-        running += if line.starts_with("start") { 1 } else { -1 };
-        min_running = min_running.min(running);
-    }
-    assert_eq!(running, 6, "{log:?}");
-    assert_eq!(min_running, 4, "expected exactly two tasks to update concurrently: {log:?}");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn failed_update_pauses_and_keeps_remaining_tasks() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(&cluster, "--replicas 4 --update-failure-action pause");
+fn failed_update_pauses_and_keeps_remaining_tasks(cluster: &Cluster) {
+    create_journal_service(cluster, "--replicas 4 --update-failure-action pause");
     cluster.wait_running("m1", "web", 4);
     // The update proceeds to the next slot once a new task has started and the delay has elapsed.
     // Use a long delay, so that the failure pauses the update first.
@@ -93,14 +102,11 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
     // A paused update does not block a corrective one.
     cluster.shell("m1", "swarmctl service rollback web").ok();
     assert_eq!(cluster.running_tasks("m1", "web").len(), 4);
-    assert!(read_journal(&cluster).iter().all(|line| line.ends_with("old")));
+    assert!(read_journal(cluster).iter().all(|line| line.ends_with("old")));
 }
 
-#[test]
-#[ignore = "needs root"]
-fn failed_update_rolls_back_when_configured() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(&cluster, "--replicas 3 --update-failure-action rollback");
+fn failed_update_rolls_back_when_configured(cluster: &Cluster) {
+    create_journal_service(cluster, "--replicas 3 --update-failure-action rollback");
     cluster.wait_running("m1", "web", 3);
     let failed =
         cluster.shell("m1", &FAILING_UPDATE.replace("update ", "update --update-monitor 5s "));
@@ -115,32 +121,9 @@ fn failed_update_rolls_back_when_configured() {
     assert!(!args.contains("exit 1"), "{args}");
 }
 
-#[test]
-#[ignore = "needs root"]
-fn failed_update_continues_when_configured() {
-    let cluster = Cluster::with_busybox(1, 0);
-    create_journal_service(
-        &cluster,
-        "--replicas 2 --update-failure-action continue --restart-delay 10ms",
-    );
-    cluster.wait_running("m1", "web", 2);
-    // The first task in each slot fails. The volume records the slots that have already failed.
-    let flaky = "swarmctl service update --update-monitor 500ms --env-add V=new --args \
-        'sh -c \"mkdir /j/$(hostname | cut -c1) && exit 1; exec sleep 1000\"' \
-        --hostname '{{.Task.Slot}}' --stop-signal KILL web";
-    cluster.shell("m1", flaky).ok();
-    assert_eq!(cluster.running_tasks("m1", "web").len(), 2);
-    let tasks = cluster.tasks("m1", "web");
-    let failed = tasks.iter().filter(|t| t.error == "task: non-zero exit (1)").count();
-    assert_eq!(failed, 2, "{tasks:#?}");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn invalid_image_or_command_keeps_old_task_running() {
-    let cluster = Cluster::with_busybox(1, 0);
+fn invalid_image_or_command_keeps_old_task_running(cluster: &Cluster) {
     let port = "--publish mode=host,published=8066,target=80";
-    create_journal_service(&cluster, port);
+    create_journal_service(cluster, port);
     cluster.wait_running("m1", "web", 1);
     let before = cluster.service_containers("web")[0].task.clone();
     for invalid_flag in [
@@ -161,13 +144,10 @@ fn invalid_image_or_command_keeps_old_task_running() {
     }
     // The new task binds the port after the old task has stopped.
     cluster.shell("m1", "swarmctl service update --env-add V=new web").ok();
-    assert_eq!(read_journal(&cluster), ["start old", "stop old", "start new"]);
+    assert_eq!(read_journal(cluster), ["start old", "stop old", "start new"]);
 }
 
-#[test]
-#[ignore = "needs root"]
-fn create_fails_when_service_cannot_converge() {
-    let cluster = Cluster::with_busybox(1, 0);
+fn create_fails_when_service_cannot_converge(cluster: &Cluster) {
     let failing = "swarmctl service create --name bad --restart-delay 10ms busybox false";
     let failed = cluster.shell("m1", failing);
     assert_eq!(failed.code, Some(1), "{failed:?}");

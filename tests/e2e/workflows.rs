@@ -20,25 +20,3 @@ fn workflows_pass_actionlint() {
     actionlint.args(["-shellcheck=", "-pyflakes="]);
     Outcome::run(actionlint.args(workflows())).ok();
 }
-
-/// A developer can then reproduce every step, with the same compiler.
-#[test]
-fn workflows_only_call_xtask_with_pinned_rust() {
-    let script = fs::read_to_string(workspace().join(".ci/run")).unwrap();
-    let version = script.lines().find_map(|line| line.strip_prefix("rust_version=")).unwrap();
-
-    for path in workflows() {
-        let text = fs::read_to_string(&path).unwrap();
-        let name = path.display();
-
-        assert!(text.contains(" run: "), "{name} runs nothing");
-        for rest in text.split(" run: ").skip(1) {
-            let command = rest.trim_start_matches(">-").trim_start();
-            let is_xtask = command.starts_with("cargo xtask ") || command.starts_with(".ci/run\n");
-            assert!(is_xtask, "{name} has a step that does not call xtask");
-        }
-        for tag in text.split(" rust:").skip(1) {
-            assert!(tag.starts_with(&format!("{version}-bookworm")), "{name} needs Rust {version}");
-        }
-    }
-}

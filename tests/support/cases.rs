@@ -2,6 +2,7 @@
 //! to share a cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
 
 /// Calls each of the listed functions with a reference to the fixture, in order. Continues after a
 /// failure, and then panics with the names of the failed cases. `before_each` names a function
@@ -26,9 +27,11 @@ pub fn run_cases(cases: &[(&str, &dyn Fn())]) {
     let mut failed = Vec::new();
     for (name, case) in cases {
         eprintln!("--- case {name}");
+        let start = Instant::now();
         if catch_unwind(AssertUnwindSafe(case)).is_err() {
             failed.push(*name);
         }
+        eprintln!("--- case {name} took {:.1?}", start.elapsed());
     }
     assert!(failed.is_empty(), "failed cases: {}", failed.join(", "));
 }

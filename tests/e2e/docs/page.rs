@@ -150,11 +150,6 @@ fn collapse_spaces(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Returns whether a page has a command that a test can run.
-pub fn has_commands(text: &str) -> bool {
-    console_lines(text).any(|line| line.starts_with("$ "))
-}
-
 fn console_lines(text: &str) -> impl Iterator<Item = &str> {
     code_blocks(text, "console").into_iter().flat_map(str::lines)
 }

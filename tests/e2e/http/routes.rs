@@ -65,7 +65,22 @@ impl Fixture {
 
 #[test]
 #[ignore = "needs root, docker"]
-fn routes_are_managed_by_every_client() {
+fn update_by_docker_keeps_routes() {
+    let fixture = Fixture::new();
+    fixture.ctl("stack deploy -q -c shop.yaml shop").ok();
+    let list = "route ls --format '{{.Route}} {{.State}} {{.Middleware}}'";
+    let routes = fixture.ctl(list).ok();
+
+    let docker = DockerCli::for_node(&fixture.cluster, "m1");
+    docker.shell("docker service update -d --env-add NAME=second shop_web").ok();
+
+    fixture.wait_response("shop.test/", "second");
+    assert_eq!(fixture.ctl(list).ok(), routes);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn routes_are_managed_by_every_role() {
     let fixture = Fixture::new();
     fixture.ctl("--context operator stack deploy -q -c shop.yaml shop").ok();
     fixture.wait_response("shop.test/", "first");
@@ -91,11 +106,6 @@ fn routes_are_managed_by_every_client() {
     fixture.ctl("--context operator service rollback -q shop_web").ok();
     fixture.wait_response("new.test/", " 404 ");
     assert_eq!(fixture.cluster.running_tasks("m1", "shop_web"), tasks);
-
-    let docker = DockerCli::for_node(&fixture.cluster, "m1");
-    docker.shell("docker service update -d --env-add NAME=second shop_web").ok();
-    fixture.wait_response("shop.test/", "second");
-    assert_eq!(fixture.ctl(list).ok(), routes);
 
     assert!(fixture.ctl("service inspect shop_web").ok().contains(HASH));
     for read in ["service inspect shop_web", "route inspect shop_web"] {

@@ -6,6 +6,7 @@
 mod code_map;
 mod early_returns;
 mod errors;
+mod guides;
 mod imports;
 mod logs;
 mod messages;
@@ -18,6 +19,7 @@ mod threat_model;
 mod typed_json;
 mod unsafety;
 mod vocabulary;
+mod workflows;
 
 use super::source::Source;
 use super::tree::Tree;
@@ -53,6 +55,8 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
     violations.extend(third_party::check(packages));
     violations.extend(code_map::check(tree, packages));
     violations.extend(threat_model::check(tree));
+    violations.extend(guides::check(tree));
+    violations.extend(workflows::check(tree));
     violations
 }
 

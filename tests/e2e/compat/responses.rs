@@ -7,9 +7,9 @@ use serde_json::Value;
 use support::Cluster;
 use support::docker::{Docker, scenario, shape};
 
-const SCENARIO: &str = include_str!("../docker-engine/scenario.jsonl");
-const RECORDED: &str = include_str!("../docker-engine/recorded.jsonl");
-const INTENDED_DIFFERENCES: &str = include_str!("../docker-engine/differences.md");
+const SCENARIO: &str = include_str!("../../docker-engine/scenario.jsonl");
+const RECORDED: &str = include_str!("../../docker-engine/recorded.jsonl");
+const INTENDED_DIFFERENCES: &str = include_str!("../../docker-engine/differences.md");
 
 /// A recorded request and its response.
 #[derive(Debug, Deserialize)]

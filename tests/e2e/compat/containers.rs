@@ -3,7 +3,7 @@
 
 use support::eventually;
 
-use crate::compat::start_host;
+use super::start_host;
 
 #[test]
 #[ignore = "needs root, docker"]
