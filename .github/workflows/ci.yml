@@ -28,4 +28,14 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      # Keeps the downloaded and compiled dependencies until Cargo.lock or the toolchain changes.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
+        with:
+          name: test-durations
+          path: target/nextest/default/junit.xml
+          if-no-files-found: ignore

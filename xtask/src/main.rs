@@ -39,9 +39,11 @@ usage: cargo xtask COMMAND
 
   setup              Install build, runtime and test dependencies (apt; requires root)
   quickstart         Start a local three-node cluster with an example stack
-  test [FILTER…]     Run all tests, or those whose name or package matches a filter;
-                     builds and installs only what they need
-  verify             Check formatting, lints, repository rules, links and tests (as in CI)
+  test               Run the tests that need no cluster, and the core end-to-end tests
+  test --all         Run all tests except the slow suites of qualify
+  test FILTER…       Run the tests whose name or package matches a filter; builds and installs
+                     only what they need
+  verify             Check formatting, lints, repository rules, links and all tests (as in CI)
   qualify [--force] [SUITE…]
                      Run the slow suites on the release package, and record the results in
                      docs/qualification.md; --force also runs those that have already passed

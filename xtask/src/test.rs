@@ -1,5 +1,5 @@
-//! `cargo xtask test [FILTER…]`: runs tests, including those that `cargo test` ignores. It builds
-//! and installs only what the selected tests need.
+//! `cargo xtask test [--all | FILTER…]`: runs tests, including those that `cargo test` ignores. It
+//! builds and installs only what the selected tests need.
 //!
 //! A test fails if a tool that it needs is missing. Tests that need an optional kernel feature are
 //! excluded on a kernel without it, and are counted as skipped in the summary.
@@ -8,12 +8,14 @@ mod catalog;
 mod kernel;
 mod selection;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use self::selection::Selection;
+pub use self::selection::Scope;
+use self::selection::{Selection, top_module};
 use crate::compiler::Compiler;
 use crate::process;
 use crate::setup::{self, Purpose, cargo_tools, tools};
@@ -22,10 +24,12 @@ use crate::workspace::{self, Metadata, cargo};
 /// Environment variable that specifies the binary directory for end-to-end tests.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 const SEED_VAR: &str = "PROPTEST_RNG_SEED";
+/// The report with each test's duration, relative to the repository; see `.config/nextest.toml`.
+const REPORT_PATH: &str = "target/nextest/default/junit.xml";
 
-/// Runs the tests that match any of the filters, or all tests.
-pub fn run(filters: &[String]) -> Result<()> {
-    let run = TestRun::new(Compiler::Rustc, filters)?;
+/// Runs the core tests, all tests, or those that match any of the filters.
+pub fn run(args: &[String]) -> Result<()> {
+    let run = TestRun::new(Compiler::Rustc, Scope::parse(args)?)?;
     concurrently(|| run.build(), || run.install())?;
     run.execute()
 }
@@ -36,7 +40,7 @@ pub fn run_properties(seeds: Range<u64>) -> Result<()> {
     let properties = catalog::read(&targets)?.into_iter().filter(|test| test.is_property);
     let names: Vec<String> = properties.map(|test| test.name).collect();
 
-    let mut run = TestRun::new(Compiler::Rustc, &names)?;
+    let mut run = TestRun::new(Compiler::Rustc, Scope::Matching(&names))?;
     concurrently(|| run.build(), || run.install())?;
 
     let mut failed = Vec::new();
@@ -72,7 +76,7 @@ pub fn concurrently(
 /// The steps of a test run.
 pub struct TestRun<'a> {
     compiler: Compiler,
-    filters: &'a [String],
+    scope: Scope<'a>,
     metadata: Metadata,
     selection: Selection,
     /// Replaces the seed of the property tests in `.cargo/config.toml`.
@@ -81,9 +85,9 @@ pub struct TestRun<'a> {
 
 impl<'a> TestRun<'a> {
     /// Selects the tests. Fails if a filter matches nothing, or if privileges are missing.
-    pub fn new(compiler: Compiler, filters: &'a [String]) -> Result<Self> {
+    pub fn new(compiler: Compiler, scope: Scope<'a>) -> Result<Self> {
         let metadata = workspace::metadata()?;
-        let mut selection = selection::select(&catalog::read(&metadata.targets)?, filters)?;
+        let mut selection = selection::select(&catalog::read(&metadata.targets)?, scope)?;
         selection.cargo_flags.extend(selection::feature_flags(&metadata.targets));
 
         ensure!(
@@ -91,7 +95,7 @@ impl<'a> TestRun<'a> {
             "some of these tests create namespaces, mounts and cgroups: run this command as root, \
              or use cargo test to skip them"
         );
-        Ok(Self { compiler, filters, metadata, selection, seed: None })
+        Ok(Self { compiler, scope, metadata, selection, seed: None })
     }
 
     /// Installs the test runner and the tools of the selected tests.
@@ -105,7 +109,7 @@ impl<'a> TestRun<'a> {
 
     /// Builds the selected tests, and the binaries that they run.
     pub fn build(&self) -> Result<()> {
-        if self.filters.is_empty() {
+        if matches!(self.scope, Scope::Core | Scope::All) {
             let mut build = self.compiler.configure(workspace::cargo_for_first_build());
             return process::run(build.args(["build", "--locked", "--bins", "--tests"]));
         }
@@ -133,21 +137,17 @@ impl<'a> TestRun<'a> {
         }
 
         nextest.args(["run", "--locked", "--run-ignored=all"]);
-        if !self.filters.is_empty() {
+        if let Scope::Matching(_) = self.scope {
             nextest.args(&self.selection.cargo_flags);
         }
         if self.selection.needs_root {
             nextest.arg("--config=target.'cfg(unix)'.runner='xtask/wrappers/drop-privileges'");
         }
 
-        let exclusions = self.exclusions();
         let mut filterset = self.filterset();
-        for (tests, _) in &exclusions {
-            filterset.push_str(&format!(" - ({tests})"));
-        }
-
-        for (tests, reason) in exclusions {
-            println!("skipped: {tests}, because {reason}");
+        let unsupported = kernel::unsupported();
+        for feature in &unsupported {
+            filterset.push_str(&format!(" - ({})", feature.filter));
         }
 
         // The failures must be the last output, because a CI system may show only that. The error
@@ -155,17 +155,21 @@ impl<'a> TestRun<'a> {
         nextest.arg("--filterset").arg(filterset);
         let status = nextest.status().context("failed to run nextest")?;
         ensure!(status.success(), "some tests failed ({status})");
+
+        println!("\nThe duration of each test is in {REPORT_PATH}.");
+        self.print_left_out(&unsupported);
         Ok(())
     }
 
-    /// Translates the filters to nextest's syntax.
+    /// Translates the scope to nextest's syntax.
     fn filterset(&self) -> String {
-        if self.filters.is_empty() {
-            return "all()".into();
-        }
+        let Scope::Matching(filters) = self.scope else {
+            let left_out = [&self.selection.not_core[..], &self.selection.deferred].concat();
+            return format!("all() - test(/^({})$/)", left_out.join("|"));
+        };
 
         let mut alternatives = Vec::new();
-        for filter in self.filters {
+        for filter in filters {
             alternatives.push(format!("test(~{filter})"));
             if self.metadata.packages.iter().any(|package| package.name == *filter) {
                 alternatives.push(format!("package(={filter})"));
@@ -174,15 +178,27 @@ impl<'a> TestRun<'a> {
         format!("({})", alternatives.join(" | "))
     }
 
-    /// Returns the filtersets of the tests that do not run here, each with the reason.
-    fn exclusions(&self) -> Vec<(String, String)> {
-        let mut exclusions = Vec::new();
-        for feature in kernel::unsupported() {
-            exclusions.push((feature.filter.into(), format!("the kernel lacks {}", feature.name)));
+    /// Says which tests did not run, and how to run them.
+    fn print_left_out(&self, unsupported: &[&kernel::Feature]) {
+        for feature in unsupported {
+            println!("Left out because the kernel lacks {}: {}", feature.name, feature.filter);
         }
-        for name in &self.selection.deferred {
-            exclusions.push((format!("test(={name})"), "cargo xtask qualify runs it".into()));
+
+        let Selection { deferred, not_core, .. } = &self.selection;
+        if !deferred.is_empty() {
+            println!("Left out: {} slow tests, which 'cargo xtask qualify' runs.", deferred.len());
         }
-        exclusions
+
+        if !not_core.is_empty() {
+            let modules: BTreeSet<&str> = not_core.iter().map(|name| top_module(name)).collect();
+            println!(
+                "Left out: {} tests of further features or with large tools, in these modules:\n  {}",
+                not_core.len(),
+                Vec::from_iter(modules).join(", ")
+            );
+            println!(
+                "To include them, run 'cargo xtask test --all'. It downloads about 2 GB of tools."
+            );
+        }
     }
 }

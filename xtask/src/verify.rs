@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use crate::compiler::Compiler;
 use crate::process;
 use crate::setup::cargo_tools::DENY;
-use crate::test::{self, TestRun};
+use crate::test::{self, Scope, TestRun};
 use crate::workspace::{self, cargo};
 use crate::{book, tidy, vm};
 
@@ -17,7 +17,7 @@ pub fn run() -> Result<()> {
         .context("run cargo xtask fix to format the code")?;
 
     // The build includes the benchmarks, so that Clippy checks them too.
-    let tests = TestRun::new(Compiler::Clippy, &[])?;
+    let tests = TestRun::new(Compiler::Clippy, Scope::All)?;
     test::concurrently(
         || Compiler::Clippy.build("--all-targets").map(drop),
         || check_text().and_then(|()| install(&tests)),

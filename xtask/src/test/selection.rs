@@ -1,4 +1,4 @@
-//! Decides what to build and install for the tests that match a filter.
+//! Decides which tests run, and what to build and install for them.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,57 @@ const END_TO_END_TARGET: &str = "e2e";
 /// The target whose tests need only `swarmd-shim` from another package.
 const ENGINE_TARGET: &str = "engine";
 
+/// The modules of the end-to-end tests that run by default.
+const CORE_MODULES: [&str; 14] = [
+    "cluster",
+    "dns",
+    "failover",
+    "http",
+    "ingress",
+    "network",
+    "rolling",
+    "secrets",
+    "service",
+    "service_discovery",
+    "stack",
+    "stack_atomicity",
+    "update",
+    "volumes",
+];
+
+/// The tools that the default run may install. Each is a small Debian package.
+const CORE_TOOLS: [&str; 9] =
+    ["busybox", "curl", "docker-registry", "git", "iptables", "mkfs.xfs", "python3", "ssh", "sshd"];
+
+/// The tests that a command asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope<'a> {
+    /// The tests that need no cluster, and those of [`CORE_MODULES`], unless they need other tools
+    /// than [`CORE_TOOLS`].
+    Core,
+    /// All tests except those that `cargo xtask qualify` runs.
+    All,
+    /// The tests whose name contains one of the filters, or whose package equals one.
+    Matching(&'a [String]),
+}
+
+impl<'a> Scope<'a> {
+    /// Parses the arguments of `cargo xtask test`.
+    pub fn parse(args: &'a [String]) -> Result<Self> {
+        match args {
+            [] => Ok(Self::Core),
+            [flag] if flag == "--all" => Ok(Self::All),
+            filters => {
+                ensure!(
+                    !filters.iter().any(|filter| filter.starts_with('-')),
+                    "expected either --all or filters, which already select from all tests"
+                );
+                Ok(Self::Matching(filters))
+            }
+        }
+    }
+}
+
 /// The requirements of a set of tests.
 #[derive(Debug, Default)]
 pub struct Selection {
@@ -22,30 +73,60 @@ pub struct Selection {
     pub tools: BTreeSet<&'static str>,
     /// The flags that make Cargo build the targets of the tests.
     pub cargo_flags: BTreeSet<String>,
+    /// The names of tests that are left to `cargo xtask test --all`.
+    pub not_core: Vec<String>,
     /// The names of tests that are left to `cargo xtask qualify`.
     pub deferred: Vec<String>,
 }
 
-/// Selects the tests whose name contains a filter or whose package equals one. Without filters,
-/// selects all tests. Fails if a filter matches nothing, since it is probably misspelled.
-pub fn select(tests: &[Test<'_>], filters: &[String]) -> Result<Selection> {
-    for filter in filters {
-        ensure!(
-            tests.iter().any(|test| matches(test, filter)),
-            "no test matches {filter:?}: expected a part of a test's name, such as \
-             volumes::adoption, or a package, such as swarm-scheduler"
-        );
+/// Selects the tests of a scope. Fails if a filter matches nothing, since it is probably misspelled.
+pub fn select(tests: &[Test<'_>], scope: Scope<'_>) -> Result<Selection> {
+    if let Scope::Matching(filters) = scope {
+        return select_matching(tests, filters);
     }
 
     let mut selection = Selection::default();
     for test in tests {
-        if filters.is_empty() && is_for_qualification(test) {
+        if is_for_qualification(test) {
             selection.deferred.push(test.name.clone());
-        } else if filters.is_empty() || filters.iter().any(|filter| matches(test, filter)) {
+        } else if scope == Scope::Core && !is_core(test) {
+            selection.not_core.push(test.name.clone());
+        } else {
             selection.add(test);
         }
     }
     Ok(selection)
+}
+
+fn select_matching(tests: &[Test<'_>], filters: &[String]) -> Result<Selection> {
+    let mut selection = Selection::default();
+    for filter in filters {
+        let matching: Vec<&Test<'_>> = tests.iter().filter(|test| matches(test, filter)).collect();
+        ensure!(
+            !matching.is_empty(),
+            "no test matches {filter:?}: expected a part of a test's name, such as \
+             volumes::adoption, or a package, such as swarm-scheduler"
+        );
+
+        for test in matching {
+            selection.add(test);
+        }
+    }
+    Ok(selection)
+}
+
+fn is_core(test: &Test<'_>) -> bool {
+    let needs_cluster = test.target.name == END_TO_END_TARGET && test.needs.root;
+    if needs_cluster && !CORE_MODULES.contains(&top_module(&test.name)) {
+        return false;
+    }
+
+    test.needs.tools.iter().all(|tool| CORE_TOOLS.contains(tool))
+}
+
+/// Returns the first part of a test's name, such as `volumes` for `volumes::moves::drain`.
+pub fn top_module(name: &str) -> &str {
+    name.split_once("::").map_or(name, |(module, _)| module)
 }
 
 /// Returns whether a test is too slow for CI, which its module says, or needs a tool that CI lacks.
@@ -94,10 +175,36 @@ mod tests {
     use crate::test::catalog;
     use crate::{process, workspace};
 
-    fn select_in_workspace(filters: &[&str]) -> Result<Selection> {
+    fn select_in_workspace(args: &[&str]) -> Result<Selection> {
         let targets = workspace::metadata()?.targets;
-        let filters: Vec<String> = filters.iter().map(ToString::to_string).collect();
-        select(&catalog::read(&targets)?, &filters)
+        let args: Vec<String> = args.iter().map(ToString::to_string).collect();
+        select(&catalog::read(&targets)?, Scope::parse(&args)?)
+    }
+
+    #[test]
+    fn default_run_leaves_out_other_clusters_and_large_tools() {
+        let selection = select_in_workspace(&[]).unwrap();
+        let is_left_out = |module| selection.not_core.iter().any(|name| top_module(name) == module);
+
+        assert!(is_left_out("ui") && is_left_out("recovery"));
+        assert!(!is_left_out("failover"));
+        assert!(selection.tools.iter().all(|tool| CORE_TOOLS.contains(tool)));
+    }
+
+    #[test]
+    fn every_core_module_has_a_test_in_the_default_run() {
+        let targets = workspace::metadata().unwrap().targets;
+        let mut tests = catalog::read(&targets).unwrap();
+        tests.retain(|test| test.target.name == END_TO_END_TARGET && is_core(test));
+
+        for module in CORE_MODULES {
+            assert!(tests.iter().any(|test| top_module(&test.name) == module), "{module}");
+        }
+    }
+
+    #[test]
+    fn rejects_all_with_a_filter() {
+        assert!(select_in_workspace(&["--all", "swarm-scheduler"]).is_err());
     }
 
     #[test]
@@ -120,46 +227,16 @@ mod tests {
     }
 
     #[test]
-    fn whole_suite_defers_tests_with_unstable_tools() {
-        let mut selection = select_in_workspace(&[]).unwrap();
-        selection.deferred.sort();
+    fn all_leaves_out_only_qualification_tests() {
+        let selection = select_in_workspace(&["--all"]).unwrap();
+        let modules: BTreeSet<&str> = selection.deferred.iter().map(|n| top_module(n)).collect();
 
-        assert!(!selection.tools.contains("docker-engine"));
-        let expected = [
-            "differential::generated_configurations_match_docker",
-            "differential::generated_images_have_the_same_files_as_in_docker",
-            "differential::pulls_survive_the_registry_faults_that_docker_survives",
-            "differential::routes_forward_what_nginx_or_traefik_forwards",
-            "differential::services_that_docker_rejects_are_rejected",
-            "docker_lab::user_without_root_runs_a_cluster_in_docker",
-            "migration::crashes::of_dockerd_on_the_node_of_the_volume_lose_no_row",
-            "migration::crashes::of_swarmd_on_the_node_of_the_volume_lose_no_row",
-            "migration::crashes::of_the_docker_manager_lose_no_row",
-            "migration::crashes::of_the_leader_lose_no_row",
-            "migration::database::two_gigabytes_move_within_ten_seconds_of_downtime",
-            "migration::installation::hosts_are_added_next_to_docker",
-            "migration::ports::move_without_a_failed_request",
-            "migration::rejections::leave_the_stack_running_on_docker",
-            "migration::round_trip::from_the_classic_image_store",
-            "migration::round_trip::from_the_containerd_image_store",
-            "package::repositories::package_managers_install_only_signed_releases",
-            "upgrade::qualification::failed_checks_change_nothing",
-            "upgrade::qualification::node_that_cannot_start_containers_reinstalls_the_old_version",
-            "upgrade::qualification::node_that_crashes_or_has_no_traffic_reinstalls_the_old_version",
-            "upgrade::qualification::rollback_continues_past_a_worker_that_rejects_it",
-            "upgrade::qualification::ten_nodes_upgrade_without_disruption",
-            "upgrade::qualification::upgrade_resumes_after_a_leader_change_and_a_power_failure",
-            "upgrade::qualification::upgrade_rollback_upgrade_and_finalize_lose_no_request",
-            "volumes::recipes::documented_recipes_restore_a_consistent_database",
-            "volumes::recipes::etcd::keeps_its_quorum_through_backups_and_drains",
-            "volumes::standby::qualification::databases_fail_over_on_ext4",
-            "volumes::standby::qualification::databases_fail_over_on_xfs",
-            "volumes::standby::qualification::pass_sends_only_changes_on_ext4",
-            "volumes::standby::qualification::pass_sends_only_changes_on_xfs",
-            "windows::client_adds_a_node_over_ssh",
-            "windows::client_manages_a_cluster",
-        ];
-        assert_eq!(selection.deferred, expected);
+        assert!(selection.not_core.is_empty());
+        assert!(selection.tools.contains("chromium") && !selection.tools.contains("docker-engine"));
+        assert_eq!(
+            Vec::from_iter(modules),
+            ["differential", "docker_lab", "migration", "package", "upgrade", "volumes", "windows"]
+        );
     }
 
     #[test]
