@@ -4,11 +4,31 @@
 pub use crate::generated::mount::Type;
 use crate::generated::{ContainerSpec, Mount};
 
-/// Volume label that sets the write sharing mode.
+/// Volume label that says how the replicas of a service use the volume.
 pub const SHARING_LABEL: &str = "swarm.sharing";
-/// Allowed values of [`SHARING_LABEL`]: any number of writers, or one writer at a time. Without the
-/// label, replicas can share a volume, but a stateful task does not overlap with its replacement.
-pub const SHARING_MODES: [&str; 2] = ["all", "onewriter"];
+
+/// A value of [`SHARING_LABEL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    /// All replicas write to one managed volume at the same time.
+    All,
+    /// One replica at a time writes to one managed volume, and the others wait.
+    OneWriter,
+    /// Each node has a separate, unmanaged volume, and runs at most one replica.
+    PerNode,
+}
+
+impl Sharing {
+    /// Returns the value of the mount's label, or `None` if the label is missing or invalid.
+    pub fn of(mount: &Mount) -> Option<Self> {
+        match mount.volume_labels.get(SHARING_LABEL)?.as_str() {
+            "all" => Some(Self::All),
+            "onewriter" => Some(Self::OneWriter),
+            "per-node" => Some(Self::PerNode),
+            _ => None,
+        }
+    }
+}
 
 impl Type {
     /// Returns the name of the type in `--mount` values and Compose files.
@@ -35,10 +55,11 @@ impl ContainerSpec {
     }
 }
 
-/// Returns whether `mount` is a writable mount of a `onewriter` volume.
+/// Returns whether `mount` writes to a volume that allows only one writing task on each node.
 pub fn is_exclusive_writer(mount: &Mount) -> bool {
-    let sharing = mount.volume_labels.get(SHARING_LABEL).map(String::as_str);
-    mount.r#type() == Type::Volume && !mount.read_only && sharing == Some("onewriter")
+    mount.r#type() == Type::Volume
+        && !mount.read_only
+        && matches!(Sharing::of(mount), Some(Sharing::OneWriter | Sharing::PerNode))
 }
 
 /// Returns whether `driver` is the built-in volume driver rather than a plugin.

@@ -15,10 +15,11 @@ use super::context::Context;
 
 /// Delay that combines a burst of changes into one listing.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
-/// Delay before the first measurement of a volume. It doubles after each one, up to
-/// [`MAX_INTERVAL`].
+/// Delay before the first measurement of a volume. It doubles after each one; see [`max_interval`].
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
+/// Interval for volumes that take almost no time to measure.
+const CHEAP_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum ratio of the interval to the time that it takes to measure all volumes.
 const IDLE_FACTOR: u32 = 50;
 /// A change is published if it exceeds the published size divided by this value.
@@ -54,10 +55,11 @@ impl Entry {
 
         // Measuring all volumes may take only a small share of the time, so slow measurements
         // extend the interval.
-        self.interval = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.interval);
         let time_for_others = time_for_all.saturating_sub(self.duration);
         self.duration = start.elapsed();
-        let min_idle_time = (time_for_others + self.duration) * IDLE_FACTOR;
+        let time_for_all = time_for_others + self.duration;
+        self.interval = Backoff::new(MIN_INTERVAL, max_interval(time_for_all)).after(self.interval);
+        let min_idle_time = time_for_all * IDLE_FACTOR;
         self.due_at = Instant::now() + self.interval.max(min_idle_time);
     }
 
@@ -73,6 +75,12 @@ impl Entry {
             volume_id: copy.map(|copy| copy.volume_id).unwrap_or_default(),
         }
     }
+}
+
+/// Returns the interval at which measuring takes a thousandth of the time, within limits. The sizes
+/// should be recent, because the managers move the smaller of two volumes that a task needs.
+fn max_interval(time_for_all: Duration) -> Duration {
+    (time_for_all * 1000).clamp(CHEAP_INTERVAL, MAX_INTERVAL)
 }
 
 fn is_significant(published: Option<u64>, size: u64) -> bool {

@@ -31,7 +31,8 @@ pub fn exclusive_setting(spec: &ServiceSpec) -> Option<String> {
     }
 
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
-    let volume = claim::claims(&service, task, 1).into_iter().find(|claim| claim.is_stateful())?;
+    let claims = claim::claims(&service, task, 1);
+    let volume = claims.iter().find(|claim| claim.is_stateful() && !claim.is_shared())?;
     Some(format!("volume {}, which has a single writer", volume.mount.source))
 }
 

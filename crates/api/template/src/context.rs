@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::budget::Budget;
 use super::error::{Cause, excerpt};
-use super::eval::Environment;
+use super::eval::{Environment, lookup_field};
 use super::value::Value;
 
 /// Values available to template placeholders.
@@ -116,6 +116,24 @@ impl Environment for TaskEnvironment<'_, '_> {
             _ => return None,
         })
     }
+
+    fn field(&self, object: &Value, _parent: &str, name: &str) -> Result<Value, Cause> {
+        // SwarmKit has no such field, so it must not show up when a template prints all of `.Task`.
+        if name == "SlotSuffix"
+            && let Value::Struct(_) = object
+            && let Some(Value::String(slot)) = object.get("Slot")
+        {
+            return Ok(slot_suffix(slot));
+        }
+
+        lookup_field(object, name)
+    }
+}
+
+/// Returns `.Task.SlotSuffix`. With the volume name `data{{.Task.SlotSuffix}}`, the first replica
+/// keeps the volume `data`, and the second one gets `data-2`.
+fn slot_suffix(slot: &str) -> Value {
+    if slot == "1" { Value::from(String::new()) } else { Value::from(format!("-{slot}")) }
 }
 
 impl TaskEnvironment<'_, '_> {

@@ -59,7 +59,7 @@ pub enum TemplateError {
     #[error(
         "unknown placeholder {{{{{0}}}}}: expected .Service.ID, .Service.Name, .Service.Labels, \
          .Node.ID, .Node.Hostname, .Node.Platform.OS, .Node.Platform.Architecture, .Task.ID, \
-         .Task.Name or .Task.Slot; to keep it as literal text, write {hint}",
+         .Task.Name, .Task.Slot or .Task.SlotSuffix; to keep it as literal text, write {hint}",
         hint = escaped(.0)
     )]
     Unknown(String),

@@ -27,16 +27,21 @@ pub trait Environment {
     /// `parent` is empty. By default, a missing map key is an error, as with Go's option
     /// `missingkey=error`.
     fn field(&self, object: &Value, _parent: &str, name: &str) -> Result<Value> {
-        object.get(name).cloned().ok_or_else(|| match object {
-            Value::Map(_) => Cause::failed(format!("map has no entry for key \"{name}\"")),
-            _ => Cause::UnknownField(name.to_owned()),
-        })
+        lookup_field(object, name)
     }
 
     /// Evaluates a field that has arguments.
     fn call_method(&self, name: &str, _args: &[Value]) -> Result<Value> {
         Err(Cause::Invalid(format!("{name} is not a method but has arguments")))
     }
+}
+
+/// Returns a field of a struct, or an entry of a map.
+pub(crate) fn lookup_field(object: &Value, name: &str) -> Result<Value> {
+    object.get(name).cloned().ok_or_else(|| match object {
+        Value::Map(_) => Cause::failed(format!("map has no entry for key \"{name}\"")),
+        _ => Cause::UnknownField(name.to_owned()),
+    })
 }
 
 impl Template {

@@ -103,7 +103,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("volumes.*"),
     supported_with_note(
         "volumes.*.name",
-        "use a template such as `data-{{.Task.Slot}}` for one volume per task",
+        "use a template such as `data{{.Task.SlotSuffix}}` for one volume per replica",
     ),
     supported_with_note("volumes.*.driver", "local only"),
     supported_with_note(
@@ -113,7 +113,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("volumes.*.external"),
     supported_with_note(
         "volumes.*.labels",
-        "`swarm.sharing: onewriter` allows only one writing task at a time",
+        "`swarm.sharing` says how replicas use the volume: `all`, `per-node` or `onewriter`",
     ),
     supported_with_note(
         "volumes.*.x-on-node-loss",

@@ -4,12 +4,14 @@
 //! the snapshot without I/O. See `docs/design/migration.md`.
 #![forbid(unsafe_code)]
 
+mod anonymous;
 mod assess;
 mod compose;
 mod docker;
 pub mod label;
 mod snapshot;
 
+pub use anonymous::AnonymousVolume;
 pub use assess::{
     AssessedStack, Assessment, SharedNetwork, SourceSecret, Target, TargetHost, assess,
 };

@@ -9,7 +9,9 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{MigratedService, Secret, StackMigration, TaskState, Volume};
 use swarm_control::{ControlContext, dry_run};
-use swarm_docker_source::{AssessedStack, Assessment, Docker, SourceService, Target};
+use swarm_docker_source::{
+    AnonymousVolume, AssessedStack, Assessment, Docker, SourceService, Target,
+};
 use swarm_raft_store::View;
 use swarm_rpc::migration_finding::Kind;
 use swarm_rpc::simulate_change_request::Change;
@@ -83,6 +85,8 @@ pub(crate) async fn complete(
     assessment.stacks.retain(|stack| {
         view.by_name::<StackMigration>(&stack.plan.name).is_none_or(record::has_returned)
     });
+
+    report_anonymous_volumes(source, &mut assessment).await;
 
     let sizes = measure(source, &assessment).await;
     let mut available: BTreeMap<&str, u64> =
@@ -303,6 +307,30 @@ pub(crate) async fn check_placement(
         }
     }
     Ok(())
+}
+
+/// Names the data in anonymous volumes, or the hosts on which that check has failed.
+async fn report_anonymous_volumes(source: &Source, assessment: &mut Assessment) {
+    let listings = source.hosts.values().map(|host| async move {
+        let docker = host.dockerd();
+        (host.name(), tokio::time::timeout(MEASURE_TIMEOUT, AnonymousVolume::list(&docker)).await)
+    });
+
+    for (node, listing) in join_all(listings).await {
+        if let Ok(Ok(volumes)) = listing {
+            for volume in volumes {
+                volume.report(&mut assessment.stacks);
+            }
+        } else {
+            assessment.findings.push(MigrationFinding {
+                kind: Kind::Difference.into(),
+                object: format!("node {node}"),
+                message: "Docker did not list its anonymous volumes, whose data will not move"
+                    .into(),
+                remedy: "check them there with 'docker system df -v'".into(),
+            });
+        }
+    }
 }
 
 async fn measure(source: &Source, assessment: &Assessment) -> Sizes {

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::ControlContext;
 use crate::redact;
+use crate::service::volume_warnings;
 use crate::task::find::{hostname, is_live, service_or_task, task_hostname};
 
 mod apply;
@@ -110,10 +111,12 @@ pub async fn simulate(
         apply(&simulated, require_change(request.change)?).await?;
 
     // For a stack, the warnings are already part of `stack`.
-    let warnings = match stack {
-        Some(_) => Vec::new(),
-        None => trust_warnings(&simulated.store.view(), &affected),
-    };
+    let mut warnings = Vec::new();
+    if stack.is_none() {
+        let changed = simulated.store.view();
+        warnings.extend(trust_warnings(&changed, &affected));
+        warnings.extend(volume_warnings::for_new_sharing(&before, &changed));
+    }
     if request.validate_only {
         return Ok(SimulateChangeResponse { stack, warnings, ..Default::default() });
     }

@@ -132,7 +132,7 @@ fn change_warnings(
     after: &View,
     services: &[Service],
 ) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = volume_warnings::for_new_sharing(before, after);
     for service in services {
         warnings.extend(warnings::for_service(context, after, service));
     }

@@ -24,6 +24,7 @@ mod placement;
 mod requests;
 mod services;
 mod stacks;
+mod volume_sharing;
 mod volumes;
 
 #[tokio::test]

@@ -8,11 +8,12 @@ mod check;
 mod disk_space;
 mod object_size;
 mod required_features;
+mod volume_sharing;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
-use swarm_raft_store::{StoreError, Transaction};
+use swarm_raft_store::{StoreError, Transaction, View};
 
 use crate::context::ControlContext;
 use crate::{operator, policy, stack};
@@ -66,8 +67,9 @@ impl ControlContext {
         // image and runs `body` again. `output` keeps the result of the last run.
         let mut output = None;
         let mut body = |tx: &mut Transaction| -> Result<(), ApiError> {
+            let before = tx.view().clone();
             output = Some(callback(tx)?);
-            self.check_writes(tx)
+            self.check_writes(&before, tx)
         };
         self.admission().transact(&self.store, &self.clock, request_id, &mut body).await?;
 
@@ -75,7 +77,7 @@ impl ControlContext {
     }
 
     /// Adds the writes that follow from those of the handler, and then checks all of them.
-    fn check_writes(&self, tx: &mut Transaction) -> Result<(), ApiError> {
+    fn check_writes(&self, before: &View, tx: &mut Transaction) -> Result<(), ApiError> {
         stack::history::remove_orphaned(tx)?;
         let no_location = |_: &str| String::new();
         self.complete_writes(tx, &no_location)?;
@@ -88,6 +90,7 @@ impl ControlContext {
         object_size::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         policy::check(self.client.as_ref(), tx)?;
+        volume_sharing::check(before, tx)?;
 
         for check in self.write_checks.iter() {
             check.validate(self, tx)?;

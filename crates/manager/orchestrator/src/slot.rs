@@ -17,6 +17,7 @@ pub(crate) mod up_to_date;
 use std::collections::BTreeMap;
 
 use swarm_api::id::{Id, IdBuf};
+use swarm_api::mount::Sharing;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Mount, Network, Node, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,
@@ -136,9 +137,16 @@ pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
         Some("tasks cannot share a static address")
     } else if claim::first_slot_claims(service).iter().any(Claim::forbids_overlap) {
         Some("tasks cannot write to a managed volume at the same time")
+    } else if mounts(spec).iter().any(writes_to_volume_of_node) {
+        // With start-first, the new task would have to go to another node, and lose its data.
+        Some("tasks cannot write to the volume of a node at the same time")
     } else {
         None
     }
+}
+
+fn writes_to_volume_of_node(mount: &Mount) -> bool {
+    !mount.read_only && Sharing::of(mount) == Some(Sharing::PerNode)
 }
 
 /// Returns whether the task starts only after its predecessor has stopped.

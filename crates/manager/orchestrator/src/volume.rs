@@ -18,6 +18,7 @@
 //! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
 //! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already
 //!   assigned.
+//! - `sharing` finds the changes that would give a volume a second writer by accident.
 //! - `unmanaged` finds data that exists before its volume does.
 //! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
 //!   run there.
@@ -27,7 +28,7 @@
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
 pub(crate) mod adopt;
-pub(crate) mod automatic_move;
+pub mod automatic_move;
 pub(crate) mod binding;
 mod copies;
 pub mod failover;
@@ -35,6 +36,7 @@ mod operation;
 pub mod recovery;
 pub(crate) mod replace;
 mod retry;
+pub mod sharing;
 pub(crate) mod site;
 mod standby;
 pub(crate) mod unmanaged;

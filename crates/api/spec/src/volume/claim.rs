@@ -1,6 +1,7 @@
 //! Named volumes in service specs. A claim is a mount of a volume with local data whose name does
 //! not depend on the node or the task ID, so that the managers can compute it.
 
+use swarm_api::mount::Sharing;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Mount, Service, TaskSpec, one_off};
 use swarm_template::{Context, Expander};
@@ -22,20 +23,24 @@ pub struct Claim<'a> {
 
 impl Claim<'_> {
     /// Returns whether the claim makes its volume managed: the task is its service's only writer,
-    /// or the volume has backups or a standby copy. Once a volume is managed, all claims are bound
-    /// to it.
+    /// or the volume is shared on purpose, or has backups or a standby copy. Once a volume is
+    /// managed, all claims are bound to it.
     pub fn is_stateful(&self) -> bool {
         let has_backups = self.mount.volume_labels.contains_key(policy::TARGET_LABEL);
         let has_standby = standby::is_declared(&self.mount.volume_labels);
-        (self.is_exclusive || has_backups || has_standby) && !self.mount.read_only
+        (self.is_exclusive || self.is_shared() || has_backups || has_standby)
+            && !self.mount.read_only
+    }
+
+    /// Returns whether the user has allowed any number of tasks to write at the same time.
+    pub fn is_shared(&self) -> bool {
+        Sharing::of(self.mount) == Some(Sharing::All)
     }
 
     /// Returns whether the old and the new task of a slot must not use the volume at the same time.
     /// The sharing label overrides this: `all` allows it, and the scheduler enforces `onewriter`.
     pub fn forbids_overlap(&self) -> bool {
-        let has_sharing_mode =
-            self.mount.volume_labels.contains_key(swarm_api::mount::SHARING_LABEL);
-        self.is_exclusive && !self.mount.read_only && !has_sharing_mode
+        self.is_exclusive && !self.mount.read_only && Sharing::of(self.mount).is_none()
     }
 }
 
@@ -158,6 +163,7 @@ fn is_persistent_and_local(mount: &Mount) -> bool {
     matches!(mount.volume_driver.as_str(), "" | "local")
         && mount.volume_driver_opts.is_empty()
         && policy::node_loss(&mount.volume_labels) != Ok(NodeLoss::Recreate)
+        && Sharing::of(mount) != Some(Sharing::PerNode)
 }
 
 fn runs_one_task(service: &Service) -> bool {
@@ -168,11 +174,16 @@ fn runs_one_task(service: &Service) -> bool {
         return false;
     }
 
-    let autoscale = service.spec.as_ref().and_then(|spec| spec.autoscale.as_ref());
+    max_tasks(service).is_some_and(|count| count <= 1)
+}
+
+/// Returns the number of tasks that the service can run at the same time, also after autoscaling.
+/// Returns `None` for a global service.
+pub fn max_tasks(service: &Service) -> Option<u64> {
     match service.mode() {
-        Mode::Replicated(mode) => autoscale.map_or(mode.replicas, |policy| policy.max) <= 1,
-        Mode::ReplicatedJob(mode) => mode.max_concurrent <= 1 || mode.total_completions <= 1,
-        Mode::Global(_) | Mode::GlobalJob(_) => false,
+        Mode::Replicated(mode) => Some(service.autoscale().map_or(mode.replicas, |rule| rule.max)),
+        Mode::ReplicatedJob(mode) => Some(mode.max_concurrent.min(mode.total_completions)),
+        Mode::Global(_) | Mode::GlobalJob(_) => None,
     }
 }
 
@@ -216,7 +227,10 @@ mod tests {
             (replicated(3), "src=data-{{.Task.Slot}}", Some("data-2")),
             (replicated(3), "src=data,volume-label=swarm.sharing=onewriter", Some("data")),
             (replicated(3), "src=data,volume-label=swarm.backup.target=s3", Some("data")),
+            (replicated(3), "src=data{{.Task.SlotSuffix}}", Some("data-2")),
+            (replicated(3), "src=data,volume-label=swarm.sharing=all", Some("data")),
             (replicated(3), "src=data", None),
+            (replicated(1), "src=data,volume-label=swarm.sharing=per-node", None),
             (replicated(1), "src=data,ro", None),
             (replicated(1), "src=data-{{.Node.ID}}", None),
             (replicated(1), "src={{.Task.Name}}", None),
@@ -237,6 +251,9 @@ mod tests {
             ("data", "data", true),
             ("data", "data2", false),
             ("data-{{.Task.Slot}}", "data-12", true),
+            ("data{{.Task.SlotSuffix}}", "data", true),
+            ("data{{.Task.SlotSuffix}}", "data-3", true),
+            ("data{{.Task.SlotSuffix}}", "data-1", false),
             ("pg16{{.Task.Slot}}", "pg163", true),
             ("data-{{.Task.Slot}}", "data-old", false),
             ("data-{{.Node.Hostname}}.x", "data-w1.x", true),

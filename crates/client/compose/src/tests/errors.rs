@@ -85,7 +85,7 @@ fn rejects_invalid_values_with_position() {
             "hostname: \"{{.Nope}}\"",
             "4:15: services.web.hostname: unknown placeholder {{.Nope}}: expected .Service.ID, \
              .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Node.Platform.OS, \
-             .Node.Platform.Architecture, .Task.ID, .Task.Name or .Task.Slot; to keep it as \
+             .Node.Platform.Architecture, .Task.ID, .Task.Name, .Task.Slot or .Task.SlotSuffix; to keep it as \
              literal text, write {{\"{{.Nope}}\"}}",
         ),
         ("dns: here", "4:10: services.web.dns: invalid address \"here\""),

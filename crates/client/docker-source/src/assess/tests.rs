@@ -279,6 +279,8 @@ fn replicas_need_a_volume_for_each_slot_or_a_choice() {
     assert_eq!(fixture.blockers(), "volume shop_data: replicas use separate copies on two, vm");
     fixture.choose("shop_data", "d2");
     assert_eq!(fixture.stack("shop").plan.volumes, ["shop_data@two"]);
+    let spec = fixture.spec("shop", "shop_db");
+    assert_eq!(spec.container().unwrap().mounts[0].volume_labels["swarm.sharing"], "all");
 
     fixture.target.choices = MigrationChoices::default();
     fixture.mount("shop_db", json!({"Source": "data{{.Task.Slot}}", "Target": "/d"}));

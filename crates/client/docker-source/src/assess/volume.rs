@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::MigratedVolume;
+use swarm_api::mount::{SHARING_LABEL, Sharing};
 
 use super::finding::Findings;
 use super::service::Candidate;
@@ -53,6 +54,12 @@ pub fn locate<'a>(context: Context<'a>, draft: &mut Draft<'a>) -> Vec<MigratedVo
 
         let Some(nodes) = select_nodes(context, draft, &name, &usage) else { continue };
         let is_per_node = usage.is_per_node || nodes.len() > 1;
+        if !is_per_node {
+            for index in usage.services.keys() {
+                confirm_sharing(&mut draft.services[*index], &name, &mut draft.findings);
+            }
+        }
+
         for node_id in &nodes {
             let mut services = Vec::new();
             for (index, running_on) in &usage.services {
@@ -82,6 +89,26 @@ pub fn locate<'a>(context: Context<'a>, draft: &mut Draft<'a>) -> Vec<MigratedVo
         }
     }
     volumes
+}
+
+/// Labels the volume `name` as shared if several replicas of the service write to it. They already
+/// share it on Docker, or the admin has chosen one copy for them. Without the label, this cluster
+/// would refuse to start them.
+fn confirm_sharing(service: &mut Candidate<'_>, name: &str, findings: &mut Findings) {
+    if service.replicas().is_none_or(|replicas| replicas <= 1) {
+        return;
+    }
+
+    let container = service.spec.task.as_mut().and_then(|task| task.container.as_mut());
+    for mount in container.into_iter().flat_map(|container| &mut container.mounts) {
+        if mount.source == name && !mount.read_only && Sharing::of(mount).is_none() {
+            mount.volume_labels.insert(SHARING_LABEL.into(), "all".into());
+
+            let message = format!("all of its replicas write to the volume {name}, on one node");
+            let remedy = "add the label swarm.sharing=all to that volume in your Compose file";
+            findings.difference(&service.object, message, remedy);
+        }
+    }
 }
 
 fn usages<'a>(services: &[Candidate<'a>]) -> BTreeMap<String, Usage<'a>> {

@@ -91,3 +91,35 @@ async fn snapshot_requires_a_docker_manager() {
     assert_eq!(worker.info().await.unwrap().swarm.node_id, "n1");
     assert!(matches!(Snapshot::read(&worker).await, Err(DockerError::NotManager)));
 }
+
+#[tokio::test]
+async fn anonymous_volumes_with_data_are_named_in_the_plan() {
+    let [full, empty] = ["a", "b"].map(|digit| digit.repeat(64));
+    let containers = serde_json::json!([{
+        "Labels": {"com.docker.swarm.service.name": "shop_db"},
+        "Mounts": [
+            {"Name": "shop_data", "Destination": "/var/lib/postgresql"},
+            {"Name": full, "Destination": "/var/lib/postgresql/data"},
+            {"Name": empty, "Destination": "/cache"},
+        ],
+    }]);
+    let usage = serde_json::json!({"Volumes": [
+        {"Name": "shop_data", "UsageData": {"Size": 10}},
+        {"Name": full, "UsageData": {"Size": 28_000_000}},
+        {"Name": empty, "UsageData": {"Size": 0}},
+    ]});
+    let docker = scripted(vec![
+        ("GET /containers/json", 200, containers.to_string().into_bytes()),
+        ("GET /system/df", 200, usage.to_string().into_bytes()),
+    ]);
+    let service = swarm_api::MigratedService { name: "shop_db".into(), ..Default::default() };
+    let mut stacks = [crate::AssessedStack { services: vec![service], ..Default::default() }];
+
+    for volume in crate::AnonymousVolume::list(&docker).await.unwrap() {
+        volume.report(&mut stacks);
+    }
+
+    let [finding] = &stacks[0].plan.findings[..] else { panic!("{stacks:?}") };
+    let expected = "28MB in the anonymous volume at /var/lib/postgresql/data will not move.";
+    assert!(finding.message.starts_with(expected), "{finding:?}");
+}

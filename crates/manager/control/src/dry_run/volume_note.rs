@@ -53,6 +53,7 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
 
     if let Some(old) = old.filter(|old| old.node_id().is_some()) {
         let mut data = unprotected::image_volumes(old, spec);
+        data.extend(unprotected::anonymous_volumes(spec));
         if old.node_id != new.node_id {
             data.extend(unprotected::host_paths(spec));
         }

@@ -1,17 +1,45 @@
 //! Warnings for service changes that separate tasks from their data or end its backups.
 
+use std::collections::BTreeSet;
+
+use swarm_api::mount::Sharing;
 use swarm_api::object::Stored;
-use swarm_api::{LocalVolume, Mount, Node, Service, UpdateOrder, Volume, stack};
+use swarm_api::size::format_decimal;
+use swarm_api::time::UnixTime;
+use swarm_api::{LocalVolume, Mount, Node, Service, UpdateOrder, Volume};
 use swarm_orchestrator::meets_constraints;
+use swarm_orchestrator::volume::automatic_move::{ExpectedMove, expected_move};
+use swarm_orchestrator::volume::{owner_hostname, sharing};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::{self, Claim};
 use swarm_spec::volume::policy;
 
 use crate::context::ControlContext;
+use crate::in_use::bound_tasks;
 use crate::operator;
-use crate::operator::ownership::stack_name;
+use crate::task::find::{hostname, is_live};
 use crate::volume::unprotected;
 use crate::volume::users::{FIRST_SLOT, VolumeUsers, unmanaged_reason};
+
+/// Warns about the replicas that start to share a managed volume. The write path accepts that only
+/// if the service can run on no other node.
+pub fn for_new_sharing(before: &View, after: &View) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for conflict in sharing::new_conflicts(before, after) {
+        if conflict.has_unconfirmed_writers() && !conflict.exceeds_node_limit() {
+            let volume = &conflict.claim.name;
+            warnings.push(format!(
+                "warning: {} replicas of service {} write to the same volume {volume}, which \
+                 corrupts a database. For one volume per replica, name the volume \
+                 {volume}{{{{.Task.SlotSuffix}}}}. If sharing is intended, add the volume label \
+                 swarm.sharing=all.",
+                conflict.replicas,
+                conflict.service.spec_name()
+            ));
+        }
+    }
+    warnings
+}
 
 /// Returns the warnings for a service that was created or updated. `before` is the state that
 /// preceded the change.
@@ -19,14 +47,17 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
     let old = before.get::<Service>(service.id());
     let mut warnings = Vec::new();
 
-    if old.is_some_and(|old| old.task_spec() != service.task_spec()) {
+    // The other services of a stack are written in the same transaction.
+    let after = context.store.view();
+
+    if old.is_none_or(|old| old.task_spec() != service.task_spec()) {
         warnings.extend(unprotected::image_volume_warnings(before, service));
+        warnings.extend(unprotected::anonymous_volume_warnings(service));
+        warnings.extend(move_warnings(&after, service, context.clock.now()));
     }
     warnings.extend(host_path_warning(before, service));
     warnings.extend(update_order_warning(service));
 
-    // The other services of a stack are written in the same transaction.
-    let after = context.store.view();
     let claims = claim::first_slot_claims(service);
     for mount in service.task_spec().into_iter().flat_map(claim::named_mounts) {
         let Some(name) = claim::volume_name(service, mount, FIRST_SLOT) else { continue };
@@ -60,8 +91,40 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
         if operator::check_volume(context.client.as_ref(), before, &name).is_ok() {
             warnings.extend(excluded_data_warning(before, service, &name));
             warnings.extend(several_copies_warning(before, &name));
-            warnings.extend(earlier_volume_warning(context, before, service, &name));
+            warnings.extend(removed_volume_warning(before, &name));
+            warnings
+                .extend(old.and_then(|old| replaced_volume_warning(before, old, service, &name)));
         }
+    }
+    warnings
+}
+
+/// Warns about the volumes that will move for the service, and about the other services that stop
+/// for that.
+fn move_warnings(view: &View, service: &Service, now: UnixTime) -> Vec<String> {
+    let Some(ExpectedMove { volumes, destination }) = expected_move(view, service, now) else {
+        return Vec::new();
+    };
+
+    let mut warnings = Vec::new();
+    for volume in &volumes {
+        let mut warning = format!(
+            "warning: volume {} ({}) will move from node {} to node {}, because service {} needs \
+             it there.",
+            volume.name(),
+            format_decimal(volume.size_bytes),
+            owner_hostname(view, volume),
+            hostname(view, &destination),
+            service.name()
+        );
+
+        let tasks = bound_tasks(view, volume).filter(|task| is_live(task));
+        let stopped: BTreeSet<&str> = tasks.map(|task| task.service_name()).collect();
+        if !stopped.is_empty() {
+            let stopped = Vec::from_iter(stopped).join(", ");
+            warning += &format!(" These services stop briefly and move with it: {stopped}.");
+        }
+        warnings.push(warning);
     }
     warnings
 }
@@ -102,7 +165,8 @@ fn update_order_warning(service: &Service) -> Option<String> {
     ))
 }
 
-/// Warns if the replicas of the service must share one node, or do not share the volume `name`.
+/// Warns if the readers of the volume `name` must all run on one node, or if the tasks get separate
+/// volumes. A sharing label shows that the user knows.
 fn sharing_warning(
     view: &View,
     service: &Service,
@@ -110,7 +174,10 @@ fn sharing_warning(
     name: &str,
     claim: Option<&Claim<'_>>,
 ) -> Option<String> {
-    if claim.is_some_and(|claim| claim.is_exclusive) || !can_use_several_nodes(view, service) {
+    if claim.is_some_and(|claim| claim.is_exclusive)
+        || Sharing::of(mount).is_some()
+        || !can_use_several_nodes(view, service)
+    {
         return None;
     }
 
@@ -120,8 +187,10 @@ fn sharing_warning(
         || VolumeUsers::new(view).of(name).into_iter().any(has_stateful_user);
 
     let effect = match (claim, will_be_managed) {
-        (Some(_), true) => {
-            format!("all tasks run on the node of the managed volume {name}, so that they share it")
+        (Some(_), true) if mount.read_only => {
+            format!(
+                "all tasks run on the node of the managed volume {name}, so that they can read it"
+            )
         }
         (None, true) => format!(
             "tasks do not follow the managed volume {name}, and get a separate, possibly empty \
@@ -130,7 +199,8 @@ fn sharing_warning(
         ),
         (Some(_), false) if !mount.read_only => format!(
             "each node has a separate volume {name}, whose data does not follow the tasks: add \
-             {{{{.Task.Slot}}}} to its name, or set x-on-node-loss: recreate if that is intended"
+             {{{{.Task.SlotSuffix}}}} to its name, or the label swarm.sharing=per-node if that is \
+             intended"
         ),
         _ => return None,
     };
@@ -160,37 +230,40 @@ fn several_copies_warning(view: &View, name: &str) -> Option<String> {
     ))
 }
 
-/// Warns if the new volume `name` starts empty although its data may exist: in a removed volume, or
-/// in an unused one from a stack with another name.
-fn earlier_volume_warning(
-    context: &ControlContext,
-    view: &View,
-    service: &Service,
-    name: &str,
-) -> Option<String> {
-    if !unmanaged_nodes(view, name).is_empty() {
+/// Warns if the new volume `name` starts empty, although a removed volume still has its data.
+fn removed_volume_warning(view: &View, name: &str) -> Option<String> {
+    let mut removed = view.pending_delete::<Volume>().filter(|volume| volume.copy_name() == name);
+    let has_data = removed.any(|volume| volume.retained.iter().any(|copy| !copy.expired));
+    if !has_data || !unmanaged_nodes(view, name).is_empty() {
         return None;
     }
 
-    let mut removed = view.pending_delete::<Volume>().filter(|volume| volume.copy_name() == name);
-    if removed.any(|volume| volume.retained.iter().any(|copy| !copy.expired)) {
-        return Some(format!(
-            "volume {name} starts empty because it was removed: to get its data back, see \
-             'swarmctl volume copies {name}'"
-        ));
+    Some(format!(
+        "volume {name} starts empty because it was removed: to get its data back, see \
+         'swarmctl volume copies {name}'"
+    ))
+}
+
+/// Warns if the new, empty volume `name` takes the path at which `old` mounts a managed volume. For
+/// example, the name has changed from `data` to `data-{{.Task.Slot}}`.
+fn replaced_volume_warning(
+    view: &View,
+    old: &Service,
+    service: &Service,
+    name: &str,
+) -> Option<String> {
+    let target = &claim::find_mount(service, name)?.target;
+    let old_claims = claim::first_slot_claims(old);
+    let replaced = &old_claims.iter().find(|claim| claim.mount.target == *target)?.name;
+    if !is_managed(view, replaced) || !unmanaged_nodes(view, name).is_empty() {
+        return None;
     }
 
-    let key = stack::strip_prefix(name, stack_name(service))?;
-    let users = VolumeUsers::new(view);
-    let earlier = view.all::<Volume>().find(|volume| {
-        stack::strip_prefix(volume.name(), stack_name(*volume)) == Some(key)
-            && users.of(volume.name()).is_empty()
-            && operator::check_volume(context.client.as_ref(), view, volume.name()).is_ok()
-    })?;
-    let earlier = earlier.name();
     Some(format!(
-        "volume {name} starts empty, and no service uses volume {earlier}: if the stack was \
-         renamed, set 'name: {earlier}' on the volume {key}"
+        "warning: service {} starts with the new, empty volume {name} at {target}. Its data stays \
+         in the volume {replaced}. To keep the data for the first replica, use the name \
+         {replaced}{{{{.Task.SlotSuffix}}}}.",
+        service.name()
     ))
 }
 

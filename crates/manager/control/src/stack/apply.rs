@@ -175,6 +175,7 @@ fn add_service_warnings(
     result: &mut StackResult,
 ) {
     let StackResult { services, warnings, .. } = result;
+    warnings.extend(service::volume_warnings::for_new_sharing(before, after));
 
     for applied in services.iter().filter(|service| service.action.is_some()) {
         let Some(stored) = after.get::<Service>(Id::new(&applied.id)) else { continue };

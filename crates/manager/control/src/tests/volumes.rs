@@ -172,6 +172,7 @@ async fn warns_about_changes_that_separate_tasks_from_their_data() {
         (2, scheduled, "a", None),
         (1, "src=data", "a", Some("removes the backup schedule")),
         (1, "src=plain", "a", None),
+        (1, "src=data-{{.Task.Slot}}", "a", Some("Its data stays in the volume data")),
         (1, "src=plain", "b", Some("volume move plain")),
     ] {
         let mut spec = with_mounts("db", replicas, &[mount]);
@@ -208,6 +209,8 @@ async fn names_data_that_is_shared_or_not_protected() {
         (1, "src=data,volume-label=swarm.on-node-loss=recreate", Some("do not follow")),
         (2, "src=other", Some("each node has a separate volume other")),
         (2, "src=other,volume-label=swarm.on-node-loss=recreate", None),
+        (2, "src=other,volume-label=swarm.sharing=per-node", None),
+        (1, "type=volume", Some("anonymous volume /m0 starts empty")),
         (1, "type=bind,src=/srv/db", Some("bind mount /srv/db")),
         (1, "type=bind,src=/srv/db,ro", None),
         (1, "type=bind,src=/var/run/docker.sock", None),

@@ -70,6 +70,7 @@ fn left_behind(service: &Service, task: &Task) -> Vec<String> {
 
     let mut data = host_paths(spec);
     data.extend(image_volumes(task, spec));
+    data.extend(anonymous_volumes(spec));
     for claim in claim::claims(service, spec, task.slot) {
         let is_bound = task.volumes.iter().any(|binding| binding.name == claim.name);
         if !is_bound && !claim.mount.read_only {
@@ -117,14 +118,39 @@ pub fn image_volume_warnings(view: &View, service: &Service) -> BTreeSet<String>
 
     for task in view.tasks_by_service(service.id()).filter(|task| task.should_run()) {
         for volume in image_volumes(task, spec) {
-            warnings.insert(format!(
-                "service {}: {volume} starts empty whenever a task is replaced: to keep its data, \
-                 mount a named volume at exactly that path",
-                service.name()
-            ));
+            warnings.insert(starts_empty_warning(service, &volume));
         }
     }
     warnings
+}
+
+/// Warns about the anonymous volumes in the service's spec, such as `volumes: ["/data"]`.
+pub fn anonymous_volume_warnings(service: &Service) -> Vec<String> {
+    let Some(spec) = service.task_spec().filter(|_| !service.is_job()) else { return Vec::new() };
+    anonymous_volumes(spec).iter().map(|volume| starts_empty_warning(service, volume)).collect()
+}
+
+fn starts_empty_warning(service: &Service, volume: &str) -> String {
+    format!(
+        "service {}: {volume} starts empty whenever a task is replaced: to keep its data, mount a \
+         named volume at exactly that path",
+        service.name()
+    )
+}
+
+/// Describes the writable anonymous volumes that `spec` mounts, such as `anonymous volume /data`.
+pub fn anonymous_volumes(spec: &TaskSpec) -> Vec<String> {
+    let mut volumes = Vec::new();
+    for mount in mounts(spec).iter().filter(|mount| !mount.read_only) {
+        // With driver options, the data is remote, for example on an NFS server.
+        if mount.r#type() == mount::Type::Volume
+            && mount.source.is_empty()
+            && mount.volume_driver_opts.is_empty()
+        {
+            volumes.push(format!("anonymous volume {}", mount.target));
+        }
+    }
+    volumes
 }
 
 /// Describes the image volumes of `task` at which `spec` mounts nothing, such as

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::mount::Sharing;
 use swarm_api::{Mount, Service, Volume, mount};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::{self, Claim};
@@ -124,6 +125,8 @@ pub fn unmanaged_reason(service: &Service, mount: &Mount) -> String {
         "it has driver options, so its data is on a device or a network filesystem".into()
     } else if policy::node_loss(&mount.volume_labels) == Ok(NodeLoss::Recreate) {
         format!("service {name} sets its node loss policy to recreate")
+    } else if Sharing::of(mount) == Some(Sharing::PerNode) {
+        format!("service {name} has the label swarm.sharing=per-node on it")
     } else if service.is_global() {
         format!("service {name} is global, so each node has a separate copy")
     } else if claim::volume_name(service, mount, FIRST_SLOT).is_none() {
@@ -133,7 +136,7 @@ pub fn unmanaged_reason(service: &Service, mount: &Mount) -> String {
     } else {
         format!(
             "service {name} runs several tasks that share it: use one replica, or add \
-             {{{{.Task.Slot}}}} to the volume name"
+             {{{{.Task.SlotSuffix}}}} to the volume name"
         )
     }
 }

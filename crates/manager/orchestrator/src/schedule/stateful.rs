@@ -17,7 +17,7 @@ use swarm_spec::volume::claim::{self, Claim};
 use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
-use crate::slot::bound_copy::next_generation;
+use crate::slot::bound_copy::{is_live, next_generation};
 use crate::volume::automatic_move::VolumeGroup;
 use crate::volume::binding::{bind, ensure_volume, managed_claims};
 use crate::volume::site::{
@@ -168,6 +168,9 @@ impl StatefulScheduler<'_> {
             // During a move or restore, a task is bound to the copy that is being created, unless
             // it restarts on the current copy in the meantime.
             let generation = if is_restart { volume.generation } else { next_generation(&volume) };
+            if claim.forbids_overlap() && !service.is_job() {
+                stop_writers_of_other_slots(pass, task, &volume);
+            }
             bind(pass, task, volume, generation);
         }
         true
@@ -292,6 +295,28 @@ impl StatefulScheduler<'_> {
         let outcome = self.schedule_on(pass, group, node_id);
         self.cluster.put_node(stored.clone());
         outcome
+    }
+}
+
+/// Stops the outdated tasks of other slots that write to a volume which now belongs to the slot of
+/// `task`. The node starts `task` once they have exited.
+///
+/// Example: the only replica has slot 3 and the volume `data`. An update changes the name to
+/// `data{{.Task.SlotSuffix}}` and adds slot 1. The update would replace slot 3 only after slot 1 has
+/// started, so both would write to `data` in the meantime.
+fn stop_writers_of_other_slots(pass: &mut Pass<'_>, task: &Task, volume: &Volume) {
+    let users = pass.tasks_of_volume(volume.id()).filter(|t| t.service_id == task.service_id);
+    let (own, others): (Vec<&Task>, Vec<&Task>) = users.partition(|t| t.slot == task.slot);
+
+    // A replacement adds no writer.
+    if !own.is_empty() {
+        return;
+    }
+
+    let outdated = others.iter().filter(|t| is_live(t) && t.spec_version != task.spec_version);
+    let ids: Vec<IdBuf<Task>> = outdated.map(|other| other.id().to_owned()).collect();
+    for id in &ids {
+        pass.raise_desired_state(id, TaskState::Shutdown);
     }
 }
 

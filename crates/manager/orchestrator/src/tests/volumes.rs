@@ -15,6 +15,7 @@ mod moves;
 mod operations;
 mod placement;
 mod property;
+mod sharing;
 mod standby;
 
 /// Adds a mount in `--mount` syntax, without the target.

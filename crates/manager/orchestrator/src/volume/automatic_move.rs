@@ -4,18 +4,61 @@ use std::collections::BTreeMap;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::{
     Node, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind, VolumePhase,
 };
+use swarm_raft_store::View;
 use swarm_scheduler::{NodeFit, matches_placement};
+use swarm_spec::volume::claim;
 
-use super::binding::sharing_services;
+use super::binding::{managed_claims, sharing_services};
 use super::retry::{retry_time, unsuccessful_moves};
 use super::site::{move_cause, waiting_message};
 use super::{hostname, unavailable_reason};
 use crate::pass::Pass;
+use crate::pass::cache::PassCache;
 use crate::slot::bound_copy::{bound_volumes, is_live, uses_staged_copy};
 use crate::slot::up_to_date::effective_spec;
+
+/// A move that the tasks of a service will cause.
+#[derive(Debug)]
+pub struct ExpectedMove {
+    /// The volumes that leave their nodes.
+    pub volumes: Vec<Volume>,
+    pub destination: IdBuf<Node>,
+}
+
+/// Returns the move that a new task in the service's first slot needs, by the scheduler's rules.
+pub fn expected_move(view: &View, service: &Service, now: UnixTime) -> Option<ExpectedMove> {
+    // Almost every service can run where its volumes are, which is cheap to find out.
+    let spec = service.task_spec()?;
+    let claims = claim::first_slot_claims(service);
+    let stored: Vec<&Volume> = claims.iter().filter_map(|c| view.by_name(&c.name)).collect();
+    let owner = view.get::<Node>(stored.iter().find_map(|volume| volume.node_id())?)?;
+    if stored.iter().all(|volume| volume.node_id == owner.id) && matches_placement(owner, spec) {
+        return None;
+    }
+
+    // The pass is only read. It creates no tasks, so it needs no ID generator.
+    let mut no_ids = String::new;
+    let cache = PassCache::new(view);
+    let pass = Pass::new(&cache, now, &mut no_ids);
+
+    let bound = managed_claims(&pass, service, spec, 1);
+    let volumes: Vec<&Volume> = bound.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
+    move_cause(&pass, spec, &volumes)?;
+
+    let group = VolumeGroup::connected_to(&pass, &volumes);
+    let running = view.tasks_by_service(service.id()).find(|task| is_live(task));
+    let replacement = running.map(|task| Task { spec: Some(spec.clone().into()), ..task.clone() });
+    let fits = crate::explain(view, service, replacement.as_ref(), now);
+    let destination = group.destination(&pass, service, &fits)?;
+
+    let VolumeGroup(mut volumes) = group;
+    volumes.retain(|volume| volume.node_id() != Some(&destination));
+    Some(ExpectedMove { volumes, destination })
+}
 
 /// Volumes that must stay on one node because tasks share them.
 pub(crate) struct VolumeGroup(Vec<Volume>);

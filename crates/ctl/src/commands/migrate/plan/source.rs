@@ -11,7 +11,7 @@ use futures::{FutureExt, future};
 use swarm_api::sanitize::escape_single_line;
 use swarm_client::ssh::Destination;
 use swarm_docker_source::{
-    AssessedStack, Connection, Docker, DockerError, Snapshot, Target, assess,
+    AnonymousVolume, AssessedStack, Connection, Docker, DockerError, Snapshot, Target, assess,
 };
 use swarm_rpc::{MigrationChoices, MigrationPlan};
 
@@ -89,9 +89,13 @@ fn connect_ssh(host: &Destination) -> io::Result<Box<dyn Connection>> {
     Ok(Box::new(tokio::io::join(output, input)))
 }
 
-/// Sets the size of each stack whose volumes are all on the manager's host. The other hosts cannot
-/// be reached through it.
+/// Names the anonymous volumes on the manager's host, and sets the size of each stack whose volumes
+/// are all on that host. The other hosts cannot be reached through the manager.
 async fn measure_volumes(docker: &Docker, stacks: &mut [AssessedStack]) -> Result<(), DockerError> {
+    for volume in AnonymousVolume::list(docker).await? {
+        volume.report(stacks);
+    }
+
     let node_id = docker.info().await?.swarm.node_id;
     let is_measurable = |stack: &AssessedStack| {
         !stack.volumes.is_empty() && stack.volumes.iter().all(|v| v.docker_node_id == node_id)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::mount::Sharing;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_reference::ImageRef;
@@ -70,15 +71,14 @@ fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
 
 fn check_sharing_label(mount: &Mount) -> Result<(), ApiError> {
     let Some(mode) = mount.volume_labels.get(mount::SHARING_LABEL) else { return Ok(()) };
-    if mount::SHARING_MODES.contains(&mode.as_str()) {
+    if Sharing::of(mount).is_some() {
         return Ok(());
     }
 
     Err(ApiError::Invalid(format!(
-        "volume {}: invalid label {}={mode}: expected {}",
+        "volume {}: invalid label {}={mode}: expected all, onewriter or per-node",
         mount.source,
-        mount::SHARING_LABEL,
-        mount::SHARING_MODES.join(" or ")
+        mount::SHARING_LABEL
     )))
 }
 

@@ -64,9 +64,10 @@ fn validates_volume_sharing_label() {
         ..Mount::default()
     };
     let message = validation_error(|s| container(s).mounts = vec![mount("single")]);
-    let expected = "volume db: invalid label swarm.sharing=single: expected all or onewriter";
+    let expected =
+        "volume db: invalid label swarm.sharing=single: expected all, onewriter or per-node";
     assert_eq!(message, format!("service web: {expected}"));
-    for sharing in ["all", "onewriter"] {
+    for sharing in ["all", "onewriter", "per-node"] {
         let mut spec = spec();
         container(&mut spec).mounts = vec![mount(sharing)];
         assert!(service(spec).is_ok(), "{sharing}");

@@ -19,6 +19,7 @@ use crate::pass::wake::WakeupTime;
 use crate::revision;
 use crate::slot::restart_policy::is_finished;
 use crate::slot::{self_terminated, status_time};
+use crate::volume::sharing;
 
 impl RollingUpdate<'_> {
     /// Pauses the update when only slots that cannot be retried remain.
@@ -131,7 +132,8 @@ impl RollingUpdate<'_> {
 }
 
 /// Restores the previous spec, or pauses the update if that spec refers to a removed object,
-/// violates the trust policy, or has a route or a port that now has another owner.
+/// violates the trust policy, has a route or a port that now has another owner, or would give a
+/// managed volume a second writer.
 pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     let Some(previous) = service.previous_spec.clone() else { return };
     let obstacle = reference::find_missing(pass, &previous)
@@ -143,6 +145,11 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
 
     let failed = service.clone();
     revision::roll_back_spec(&mut service, previous, pass.now.into());
+    if let Some(conflict) = sharing::conflict_of_change(pass.view, &service) {
+        let message = format!("update paused {reason}; cannot roll back: {conflict}");
+        return set_status(pass, failed, UpdateState::UpdatePaused, &message);
+    }
+
     revision::record_outcome(&mut service, &failed, rolled_back(pass, &failed, reason));
     if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
         let message = format!("update paused {reason}; cannot roll back: {conflict}");
