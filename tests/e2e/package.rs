@@ -131,6 +131,12 @@ fn package_upgrade_and_removal_keep_containers_running() {
     root.dpkg(&["--install", &deb]);
     let unit = std::fs::read_to_string(root.path("usr/lib/systemd/system/swarmd.service"));
     assert!(unit.expect("failed to read unit file").contains("ExecStart=/usr/bin/swarmd"));
+    let version =
+        Outcome::run(Command::new(root.path("usr/bin/swarmd-restic")).arg("version")).ok();
+    assert!(version.starts_with("restic 0.18") && !root.path("usr/bin/restic").exists());
+    let notices =
+        std::fs::read_to_string(root.path("usr/share/doc/swarm/THIRD-PARTY-LICENSES.txt"));
+    assert!(notices.expect("failed to read the notices").contains("github.com/restic/restic"));
     assert!(root.path("usr/share/man/man1/swarmctl-service-create.1").exists());
     assert!(root.path("usr/share/bash-completion/completions/swarmctl").exists());
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::{BackgroundProcess, Cluster, Outcome, eventually, find_tool, isolate_network};
+use support::{BackgroundProcess, Cluster, Outcome, binary, eventually, isolate_network};
 
 const LARGE_FILES: &str = "for i in $(seq 16); do head -c 125000000 /dev/urandom > f$i; done";
 const SMALL_FILES: &str = "for d in $(seq 200); do mkdir d$d; \
@@ -55,7 +55,7 @@ fn create_volume(cluster: &Cluster, name: &str, files: &str) -> PathBuf {
 fn compare_backups(cluster: &Cluster, name: &str, label: &str, data: &Path, scratch: &Path) {
     let restic = format!(
         "RESTIC_PASSWORD=x RESTIC_REPOSITORY=repository {} -q --no-cache",
-        find_tool("restic").display()
+        binary("swarmd-restic").display()
     );
     let backup = ["volume", "backup", name, "--before", "date > /data/dump"];
     shell(scratch, &format!("{restic} init"));
@@ -130,7 +130,7 @@ fn downtime(data: &Path) -> f64 {
 
 struct Measurement {
     seconds: f64,
-    /// Highest resident set size of any `swarmd-volume` process.
+    /// Highest resident set size of any `swarmd-volume` process, or of a restic that it runs.
     peak_kib: u32,
 }
 
@@ -158,7 +158,8 @@ fn measure(action: impl FnOnce() -> String) -> Measurement {
 fn peak_worker_kib() -> u32 {
     let peak = |entry: std::fs::DirEntry| {
         let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
-        let fields = status.strip_prefix("Name:\tswarmd-volume\n")?;
+        let names = ["Name:\tswarmd-volume\n", "Name:\trestic\n"];
+        let fields = names.iter().find_map(|name| status.strip_prefix(name))?;
         fields.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
     };
     std::fs::read_dir("/proc").unwrap().flatten().filter_map(peak).max().unwrap_or(0)

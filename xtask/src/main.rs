@@ -37,7 +37,8 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  setup              Install build, runtime and test dependencies (apt; requires root)
+  setup [restic]     Install build, runtime and test dependencies (apt; requires root),
+                     or only add restic to target/debug
   quickstart         Start a local three-node cluster with an example stack
   test               Run the tests that need no cluster, and the core end-to-end tests
   test --all         Run all tests except the slow suites of qualify
@@ -141,7 +142,7 @@ fn run(args: &[String]) -> Result<()> {
     }
 
     match command.as_str() {
-        "setup" => setup::all(),
+        "setup" => setup::command(rest),
         "quickstart" => quickstart::run(),
         "test" => test::run(rest),
         "verify" => verify::run(),

@@ -95,6 +95,13 @@ fn build(image_dir: &Path) -> Result<PathBuf> {
     };
 
     process::run(image_script(image_dir).arg(bin_dir.join("demo-web")))?;
+
+    // The example stack has no backups.
+    if let Err(error) = setup::restic::install(&bin_dir) {
+        eprintln!(
+            "warning: backups will fail until 'cargo xtask setup restic' succeeds: {error:#}"
+        );
+    }
     Ok(bin_dir)
 }
 

@@ -11,6 +11,7 @@
 //! - [`policy`]: prevents packages from starting services.
 //! - [`python`]: Python virtual environments.
 //! - [`conda`]: programs from conda-forge.
+//! - [`restic`]: the restic program that is shipped with the binaries.
 //! - [`cargo_tools`]: Cargo subcommands.
 
 pub mod apt;
@@ -22,6 +23,7 @@ pub mod foreign;
 pub mod manual;
 mod policy;
 pub mod python;
+pub mod restic;
 pub mod rust_std;
 pub mod tools;
 
@@ -29,7 +31,7 @@ use anyhow::{Context, Result, bail};
 
 use self::Probe::{Binary, File, Library};
 use self::Purpose::{Bench, Build, Lab, Test};
-use crate::process;
+use crate::{process, workspace};
 
 /// A way to check whether a requirement is present. The package database is not used, because
 /// software may have been installed without apt.
@@ -103,9 +105,24 @@ fn packages(purpose: Purpose) -> Vec<Package> {
     packages
 }
 
+/// Runs `cargo xtask setup [restic]`.
+pub fn command(args: &[String]) -> Result<()> {
+    match args {
+        [] => all(),
+        [name] if name == "restic" => install_debug_restic(),
+        _ => bail!("usage: cargo xtask setup [restic]"),
+    }
+}
+
+/// Adds restic to the binaries of `cargo build`.
+pub fn install_debug_restic() -> Result<()> {
+    restic::install(&workspace::metadata()?.target_dir.join("debug"))
+}
+
 /// Installs everything that `cargo xtask verify` needs.
-pub fn all() -> Result<()> {
+fn all() -> Result<()> {
     run(Test)?;
+    install_debug_restic()?;
 
     let mut names = tools::names();
     names.retain(|name| !tools::QUALIFICATION_ONLY.contains(name));

@@ -102,6 +102,7 @@ impl<'a> TestRun<'a> {
     pub fn install(&self) -> Result<()> {
         if self.selection.needs_root {
             setup::run(Purpose::Lab)?;
+            setup::install_debug_restic()?;
         }
         tools::install(&Vec::from_iter(self.selection.tools.iter().copied()))?;
         cargo_tools::NEXTEST.install()

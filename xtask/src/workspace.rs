@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use crate::process;
+use crate::setup::restic;
 
 /// Returns the directory that contains the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
@@ -65,8 +66,11 @@ pub fn build_debug() -> Result<PathBuf> {
 
 /// Builds the binaries of a cluster and the demo as they are shipped.
 pub fn build_release() -> Result<()> {
+    let metadata = metadata()?;
+    restic::install(&metadata.target_dir.join("release"))?;
+
     let mut command = cargo_for_first_build();
-    process::run(command.args(["build", "--release", "--locked"]).args(metadata()?.release_flags()))
+    process::run(command.args(["build", "--release", "--locked"]).args(metadata.release_flags()))
 }
 
 /// Creates a directory for build output, and removes any previous content.

@@ -274,7 +274,7 @@ impl VolumeOperationKind {
 }
 
 impl Backup {
-    /// Describes the loss of size if the backup or its dump is much smaller than the last regular one.
+    /// Describes the loss of size if the backup is much smaller than the last regular one.
     pub fn describe_shrink(&self) -> Option<String> {
         if self.shrunk_from_bytes == 0 {
             return None;
@@ -282,19 +282,8 @@ impl Backup {
 
         let id = crate::id::short(&self.id);
         let before = format_decimal(self.shrunk_from_bytes);
-        let Some(dump) = &self.shrunk_dump else {
-            let after = format_decimal(self.size_bytes);
-            return Some(format!("backup {id} shrank from {before} to {after}"));
-        };
-
-        let path = &dump.path;
-        if dump.size_bytes == 0 {
-            return Some(format!(
-                "the dump {path} of backup {id}, previously {before}, is empty or was not written"
-            ));
-        }
-        let after = format_decimal(dump.size_bytes);
-        Some(format!("the dump {path} of backup {id} shrank from {before} to {after}"))
+        let after = format_decimal(self.size_bytes);
+        Some(format!("backup {id} shrank from {before} to {after}"))
     }
 }
 

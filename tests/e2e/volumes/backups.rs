@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use support::{Cluster, Outcome, S3Server, cases, find_tool};
+use support::{Cluster, Outcome, S3Server, binary, cases};
 use tempfile::TempDir;
 
 use super::{
@@ -126,8 +126,12 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
     let checks = fixture.ctl("volume verify app_data");
     assert!(last_backup().ends_with("ago"));
     assert!(checks.contains("its dump was loaded; the service became healthy"), "{checks}");
+
+    // A restore loads the dump too.
+    fixture.ctl("volume backup app_data");
     assert_fails(cluster, "volume restore app_data < /dev/null", "--yes");
     fixture.ctl("volume restore --yes app_data");
+    assert!(last_backup().ends_with("ago"));
     assert_eq!(exec(cluster, "app_db", "cat /data/loaded"), container);
 
     // The service would be unhealthy after a restore of this backup.
@@ -149,22 +153,9 @@ fn incomplete_backups_displace_nothing(fixture: &Fixture) {
     let good = fixture.ctl("volume backups -q full");
 
     assert_fails(cluster, "volume backup full --before 'missing_dump | gzip'", "missing_dump");
-    let nested = r#"volume backup full --before 'sh -c "missing_dump | gzip > /data/dump.gz"'"#;
-    assert_fails(cluster, nested, "empty when decompressed");
-    let script =
-        "dump() { echo '-- MySQL dump 10.13'; seq 9999; exit 2; }; dump | gzip > /data/a.gz";
-    exec(cluster, "full", &format!("echo \"{script}\" > /tmp/script"));
-    assert_fails(cluster, "volume backup full --before 'sh /tmp/script'", "lacks the last line");
-    assert_fails(cluster, "volume backup full --before 'date > /tmp/dump'", "wrote no data");
-    let dump =
-        |size| format!("volume backup full --before 'head -c {size} /data/file > /data/dump'");
-    assert!(fixture.ctl("volume backups -q full").contains(&good));
-    fixture.ctl(&dump(10_000));
-    let good = fixture.ctl("volume backups -q full");
-    let warning = fixture.ctl(&format!("{} 2>&1", dump(100)));
-    assert!(warning.contains("shrank from 10kB to 100B"), "{warning}");
     exec(cluster, "full", "rm /data/file");
-    fixture.ctl("volume backup full");
+    let warning = fixture.ctl("volume backup full 2>&1");
+    assert!(warning.contains("shrank from 100kB"), "{warning}");
     wait_output(cluster, "doctor", "--accept-shrink");
     assert!(fixture.ctl("volume backups -q full").contains(&good));
 
@@ -190,14 +181,21 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     assert_fails(cluster, "volume backup safe --target share", "not on a network filesystem");
     fixture.ctl("volume verify safe --target disk");
     super::run_in(Path::new(&fixture.path("target/volumes/safe/data")), CORRUPT_LARGE_PACKS);
-    assert_fails(cluster, "volume verify safe --target disk", "corrupt");
-    assert_fails(cluster, "volume restore --yes safe --target disk", "corrupt");
+    assert_fails(cluster, "volume verify safe --target disk", "damaged");
+    assert_fails(cluster, "volume restore --yes safe --target disk", "damaged");
     assert_eq!(exec(cluster, "safe", "cat /data/file; hostname"), format!("newer\n{before}"));
 
-    // The verification has marked the repository, so the next backup repairs it.
+    // restic names the command that repairs the repository.
+    let restic = format!("{} --no-cache --retry-lock 1m", binary("swarmd-restic").display());
+    let repair = format!(
+        "cd {} && eval \"$(swarmctl backup-target env disk safe)\" && \
+         {restic} $({restic} check --read-data 2>&1 | sed -n 's/^restic repair packs/repair packs/p')",
+        fixture.path("")
+    );
+    cluster.shell("m1", &repair).ok();
     let snapshots = fixture.path("target/volumes/safe/snapshots");
     let first = fixture.ctl("volume backups -q --target disk safe");
-    assert!(fixture.ctl("volume backup safe --target disk 2>&1").contains("repaired"));
+    fixture.ctl("volume backup safe --target disk");
     fixture.ctl("volume verify safe --target disk");
 
     // The target loses its latest backup.
@@ -216,7 +214,10 @@ fn retention_reports_a_damaged_backup(fixture: &Fixture) {
     exec(cluster, "rotten", "head -c 500000 /dev/urandom > /data/file");
     fixture.ctl("volume backup rotten");
 
-    super::run_in(Path::new(&fixture.path("target/volumes/rotten/data")), CORRUPT_LARGE_PACKS);
+    // A verification starts only after the deletion of old backups has ended.
+    fixture.ctl("volume verify rotten");
+    let packs = fixture.path("target/volumes/rotten/data");
+    super::run_in(Path::new(&packs), "find . -type f -size +100k -delete");
     fixture.ctl("volume backup --detach rotten");
     wait_output(cluster, "doctor", "volume rotten: the last backup failed");
     assert!(fixture.ctl("volume backups -q rotten").contains(&intact));
@@ -254,7 +255,7 @@ fn scheduled_backup_runs_when_due() {
 }
 
 #[test]
-#[ignore = "needs root, python3, rclone, restic, weed"]
+#[ignore = "needs root, python3, rclone, weed"]
 fn cluster_and_volumes_are_recovered_from_s3() {
     let s3 = S3Server::start();
     let fixture = Fixture::new(1);
@@ -271,10 +272,11 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     let (key, password) = (fixture.path("key"), fixture.path("correct"));
     std::fs::write(&key, fixture.ctl("cluster snapshot key -q")).unwrap();
 
-    let (restic, output) = (find_tool("restic").display().to_string(), fixture.path("restored"));
+    let (restic, output) =
+        (binary("swarmd-restic").display().to_string(), fixture.path("restored"));
     let restore = format!(
-        "eval \"$(swarmctl backup-target env s3 db)\" && {restic} --no-cache check --read-data && \
-         {restic} --no-cache restore --sparse latest --target {output}"
+        "eval \"$(swarmctl backup-target env s3 db)\" && {restic} --no-cache --retry-lock 1m check --read-data && \
+         {restic} --no-cache --no-lock restore --sparse latest --target {output}"
     );
     fixture.cluster.shell("m1", &restore).ok();
     assert_eq!(describe(&Path::new(&output).join("data")), expected);

@@ -128,7 +128,12 @@ const CASES: &[Case] = &[
     program(
         "node/volumes",
         "Moves against rsync, and backups against restic",
-        Program::example(LAB_PACKAGE, "volumes").with_tools(&["restic", "rsync", "ssh", "sshd"]),
+        Program::example(LAB_PACKAGE, "volumes").with_tools(&["rsync", "ssh", "sshd"]),
+    ),
+    program(
+        "node/backup-downtime",
+        "How long a backup of 2 GB stops a service that has no dump command",
+        Program::example(LAB_PACKAGE, "backup_downtime"),
     ),
     program(
         "node/log-forwarding",

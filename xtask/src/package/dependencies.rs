@@ -14,6 +14,7 @@ use serde::Deserialize;
 use crate::architecture::Architecture;
 use crate::client_platform::ClientPlatform;
 use crate::process;
+use crate::setup::restic;
 use crate::workspace::{self, cargo};
 
 /// Name of the file with all notices.
@@ -53,6 +54,8 @@ pub enum Origin {
     Workspace,
     CratesIo,
     Npm,
+    /// A program that is written in Go, and shipped next to the binaries.
+    Go,
     Toolchain,
 }
 
@@ -85,6 +88,17 @@ pub fn list() -> Result<Vec<Component>> {
             license: "MIT".to_owned(),
             authors: Vec::new(),
             dir: Some(workspace::root().join(XTERM_DIR)),
+        });
+    }
+
+    for architecture in Architecture::ALL {
+        components.push(Component {
+            name: "github.com/restic/restic".to_owned(),
+            version: Some(restic::version(architecture).to_owned()),
+            origin: Origin::Go,
+            license: "BSD-2-Clause".to_owned(),
+            authors: vec![format!("the authors of restic and its modules, for {architecture}")],
+            dir: Some(restic::fetch_licenses()?),
         });
     }
 
@@ -226,7 +240,7 @@ fn find_notices(dir: &Path, is_notice_dir: bool, files: &mut Vec<PathBuf>) -> Re
     for entry in fs::read_dir(dir).with_context(|| format!("failed to list {}", dir.display()))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().to_lowercase();
-        if name.starts_with('.') || name.ends_with(".rs") {
+        if name.starts_with('.') || name.ends_with(".rs") || name.ends_with(".go") {
             continue;
         }
 

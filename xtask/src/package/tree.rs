@@ -1,5 +1,5 @@
-//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, the
-//! systemd units, man pages, shell completions, licenses, the trusted keys and the install script.
+//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, restic,
+//! the systemd units, man pages, shell completions, licenses, the trusted keys and the install script.
 //! Debug symbols are written to a sibling directory.
 
 use std::fs;
@@ -12,6 +12,7 @@ use super::dependencies::{self, NOTICES_FILE};
 use super::options::{Format, Options};
 use super::{Binaries, manual};
 use crate::architecture::Architecture;
+use crate::setup::restic;
 use crate::{process, workspace};
 
 /// Script that the installers copy to `bin/docker` if the host has no Docker CLI.
@@ -51,6 +52,7 @@ impl InstallTree {
         for binary in workspace::metadata()?.binaries {
             tree.add_binary(&binaries.dir, &binary, options.formats.contains(&Format::Tar))?;
         }
+        tree.copy(&restic::fetch(architecture)?, &format!("bin/{}", restic::PROGRAM))?;
 
         let generated = staging.join("manual");
         if binaries.manual.is_none() {

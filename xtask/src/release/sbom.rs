@@ -52,6 +52,13 @@ fn complete(entries: &mut Vec<Value>, component: &Component) -> Result<()> {
                 "licenses": licenses,
             }));
         }
+        Origin::Go => {
+            let purl = format!("pkg:golang/{name}@v{version}");
+            entries.push(json!({
+                "type": "application", "name": name, "version": version, "purl": purl,
+                "licenses": licenses,
+            }));
+        }
         Origin::Toolchain => {
             entries.push(json!({ "type": "library", "name": name, "licenses": licenses }));
         }

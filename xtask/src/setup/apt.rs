@@ -8,6 +8,7 @@ use std::sync::Once;
 use anyhow::{Context, Result, bail};
 
 use super::directory;
+use crate::architecture::Architecture;
 use crate::process;
 
 /// Returns whether this machine has apt.
@@ -56,34 +57,47 @@ pub fn download_and_extract_from_release(
     packages: &[&str],
     dir: &Path,
 ) -> Result<()> {
-    let state_dir = directory::tools().join(format!("apt-{release}"));
-    let mut download = release_apt(&state_dir);
+    download_and_extract_foreign(release, Architecture::host()?, packages, dir)
+}
+
+/// Like [`download_and_extract_from_release`], for any architecture.
+pub fn download_and_extract_foreign(
+    release: &str,
+    architecture: Architecture,
+    packages: &[&str],
+    dir: &Path,
+) -> Result<()> {
+    let state_dir = directory::tools().join(format!("apt-{release}-{architecture}"));
+    let mut download = release_apt(&state_dir, architecture);
     download.arg("download").args(packages).current_dir(dir);
 
     if process::capture(&mut download).is_err() {
-        fetch_release_lists(release, &state_dir)
+        fetch_release_lists(release, architecture, &state_dir)
             .with_context(|| format!("failed to fetch the package lists of {release}"))?;
         process::capture(&mut download)?;
     }
     extract(dir)
 }
 
-fn fetch_release_lists(release: &str, state_dir: &Path) -> Result<()> {
+fn fetch_release_lists(release: &str, architecture: Architecture, state_dir: &Path) -> Result<()> {
     let (_, repository) = debian_repository()?;
     fs::create_dir_all(state_dir.join("lists/partial"))?;
 
     // The target excludes translations and AppStream metadata.
     let source = format!("deb [target=Packages] {repository} {release} main\n");
     fs::write(state_dir.join("sources.list"), source)?;
-    process::capture(release_apt(state_dir).args(["update", "--error-on=any"])).map(drop)
+    let mut apt = release_apt(state_dir, architecture);
+    process::capture(apt.args(["update", "--error-on=any"])).map(drop)
 }
 
 /// Returns an `apt-get` command that uses the sources and lists in the absolute path `state_dir`,
 /// and ignores the packages of this machine.
-fn release_apt(state_dir: &Path) -> Command {
+fn release_apt(state_dir: &Path, architecture: Architecture) -> Command {
     let state_dir = state_dir.display();
     let mut command = apt();
     for option in [
+        &format!("APT::Architecture={}", architecture.debian_name()),
+        &format!("APT::Architectures={}", architecture.debian_name()),
         &format!("Dir::Etc::SourceList={state_dir}/sources.list"),
         &format!("Dir::State::Lists={state_dir}/lists"),
         &format!("Dir::Cache={state_dir}"),

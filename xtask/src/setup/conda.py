@@ -1,6 +1,6 @@
 """Unpacks conda-forge packages without their dependencies.
 
-Usage: conda.py NAME=VERSION[=BUILD_NUMBER] DIRECTORY ...
+Usage: conda.py [SUBDIR/]NAME=VERSION[=BUILD_NUMBER] DIRECTORY ...
 """
 
 import asyncio
@@ -17,15 +17,17 @@ ATTEMPTS = 3
 
 
 async def find(gateway, package):
+    subdir, _, package = package.rpartition("/")
+    subdir = subdir or SUBDIR
     name, version, *build_number = package.split("=")
     spec = f"{name}=={version}"
     if build_number:
         spec += f"[build_number={build_number[0]}]"
 
-    results = await gateway.query(["conda-forge"], [SUBDIR, "noarch"], [spec], recursive=False)
+    results = await gateway.query(["conda-forge"], [subdir, "noarch"], [spec], recursive=False)
     records = [record for result in results for record in result if "__win" not in record.depends]
     if not records:
-        sys.exit(f"conda-forge does not have {package} for {SUBDIR}")
+        sys.exit(f"conda-forge does not have {package} for {subdir}")
 
     # The oldest variant remains the same when others are published.
     return min(records, key=lambda record: record.timestamp)

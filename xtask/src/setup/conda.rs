@@ -1,8 +1,9 @@
 //! Packages from conda-forge. They are fetched with rattler, the conda project's library, which
 //! unlike `micromamba` is available wherever Python is.
 //!
-//! A package is named as `NAME=VERSION` or `NAME=VERSION=BUILD_NUMBER`. It is only unpacked: its
-//! dependencies are not fetched, and paths embedded in its files are not rewritten.
+//! A package is named as `NAME=VERSION` or `NAME=VERSION=BUILD_NUMBER`. A prefix such as `linux-64/`
+//! selects another platform than this machine's. The package is only unpacked: its dependencies are
+//! not fetched, and paths embedded in its files are not rewritten.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,18 +1,16 @@
 //! Backups. The first applicable method makes the data consistent: a dump command, a clone of the
-//! paused containers' files, or stopping the tasks.
+//! paused containers' files, or stopping the tasks for a final pass.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swarm_api::{BackupConsistency, BackupRetention, VolumeStage};
+use swarm_api::{BackupConsistency, VolumeStage};
 use swarm_engine::volume::ScratchDir;
 use swarm_engine::{ContainerState, ExecSpec, MountKind};
 use swarm_spec::volume::command_scope;
-use swarm_volume::job::{
-    Command, DumpRun, ErrorKind, Event, Expected, Job, JobError, Repository, Retention,
-};
+use swarm_volume::job::{Command, ErrorKind, Event, Expected, Job, JobError, Passes, Repository};
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
@@ -20,7 +18,7 @@ use super::command::{self, CommandError};
 use super::context::RepositoryAccess;
 use super::operation::{Operation, failure, ignore_progress};
 use super::plan::current_copy;
-use super::repository::to_backup;
+use super::repository::{to_backup, to_job_retention};
 use crate::tasks::task_id_of;
 
 /// Timeout for the `before` command.
@@ -35,10 +33,10 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The files to back up, and the method that has made them consistent.
 enum Source {
     /// The volume, into which a command has written a dump.
-    Dump(DumpRun),
+    Dump,
     /// A clone of the volume.
     Freeze(ScratchDir),
-    /// The volume, whose tasks are stopped.
+    /// The volume, whose tasks must stop for the final pass.
     Stop,
 }
 
@@ -53,10 +51,9 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
         repository.last_backup_at = None;
     }
 
-    let mut warnings = Vec::new();
-    prepare_repository(operation, repository.clone(), &mut warnings).await?;
-    let source = make_consistent(operation, &dir).await?;
-    store(operation, repository.clone(), dir, source, &mut warnings).await?;
+    prepare_repository(operation, repository.clone()).await?;
+    let source = choose_source(operation, &dir).await?;
+    let mut warnings = store(operation, repository.clone(), dir, source).await?;
 
     let mut follow_up = None;
     if operation.is_finalizing() {
@@ -71,51 +68,74 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
     Ok(follow_up)
 }
 
-/// Opens, creates or repairs the repository, before any task is disturbed.
-async fn prepare_repository(
-    operation: &Operation,
-    repository: Repository,
-    warnings: &mut Vec<String>,
-) -> Result<(), JobError> {
-    let worker = Worker::start(&operation.context.program, &Job::Prepare { repository }).await?;
-    match worker.wait_with_warnings(ignore_progress, warnings).await {
+/// Opens or creates the repository, before any task is disturbed.
+async fn prepare_repository(operation: &Operation, repository: Repository) -> Result<(), JobError> {
+    match operation.run_without_progress(&Job::Prepare { repository }).await {
         Err(error) if error.kind == ErrorKind::NotFound => Err(failure(format!(
             "{error}; to start over, run 'swarmctl volume backup --new-repository {}'",
             operation.name()
         ))),
-        result => result.map(drop),
+        result => result,
     }
 }
 
-/// Creates the snapshot and reports it. `dir` is the directory of the volume.
+/// Creates the snapshot, reports it, and returns the job's warnings. `dir` is the directory of the
+/// volume.
 async fn store(
     operation: &Operation,
     repository: Repository,
     dir: PathBuf,
     source: Source,
-    warnings: &mut Vec<String>,
-) -> Result<(), JobError> {
-    let (consistency, clone, dump) = match &source {
-        Source::Dump(run) => (BackupConsistency::Dump, None, Some(*run)),
-        Source::Freeze(clone) => (BackupConsistency::Freeze, Some(clone.path()), None),
-        Source::Stop => (BackupConsistency::Stop, None, None),
+) -> Result<Vec<String>, JobError> {
+    let (consistency, source_dir, passes) = match &source {
+        Source::Dump => (BackupConsistency::Dump, dir, Passes::One),
+        Source::Freeze(clone) => (BackupConsistency::Freeze, clone.path(), Passes::One),
+        Source::Stop => (BackupConsistency::Stop, dir, Passes::UntilFinalize),
     };
     let job = Job::Backup {
         repository,
-        origin: clone.is_some().then(|| dir.clone()),
-        source: clone.unwrap_or(dir),
-        dump,
+        source: source_dir,
+        passes,
         accept_shrink: operation.spec.accept_shrink,
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };
 
-    let worker = Worker::start(&operation.context.program, &job).await?;
+    let mut worker = Worker::start(&operation.context.program, &job).await?;
+    if passes == Passes::UntilFinalize {
+        stop_tasks_after_upload(operation, &mut worker).await?;
+        worker.send(Command::Finalize).await;
+    }
+
+    let mut warnings = Vec::new();
     let on_progress = |done, total| operation.report_bytes(done, total);
-    let snapshot = worker.wait_with_warnings(on_progress, warnings).await?.pop();
+    let snapshot = worker.wait_with_warnings(on_progress, &mut warnings).await?.pop();
     let snapshot = snapshot.ok_or_else(|| failure("the job did not return a snapshot"))?;
     operation.report_backup(to_backup(snapshot));
-    Ok(())
+    Ok(warnings)
+}
+
+/// Waits until `worker` has uploaded the files of the running tasks, and then has the tasks stopped.
+async fn stop_tasks_after_upload(
+    operation: &Operation,
+    worker: &mut Worker,
+) -> Result<(), JobError> {
+    // After a restart of the daemon, the tasks may be stopped already.
+    while !operation.is_finalizing() {
+        match worker.next_event().await {
+            Event::Progress { done_bytes, total_bytes } => {
+                operation.report_bytes(done_bytes, total_bytes);
+            }
+            Event::Converged => break,
+            Event::Failed(error) => return Err(error),
+            _ => {}
+        }
+    }
+
+    operation.check_no_standalone_users()?;
+    operation.prepare_fence().await?;
+    operation.report_stage(VolumeStage::AwaitingStop);
+    operation.fence_when_stopped().await
 }
 
 /// Prunes while it holds the repository, and amends the result of the operation if that fails.
@@ -144,8 +164,8 @@ async fn prune_after_operation(
     operation.amend(stage, &message);
 }
 
-/// Applies the first possible method to the volume in `source`.
-async fn make_consistent(operation: &Operation, source: &Path) -> Result<Source, JobError> {
+/// Returns the first possible method for the volume in `source`, and writes the dump or the clone.
+async fn choose_source(operation: &Operation, source: &Path) -> Result<Source, JobError> {
     // If the daemon restarted during this backup, the tasks may already be stopping. The two
     // methods that need no stop are then skipped.
     if !operation.is_finalizing() {
@@ -163,20 +183,12 @@ async fn make_consistent(operation: &Operation, source: &Path) -> Result<Source,
             // A standby pass must not hide the container, but merely delays a running command.
             drop(lock);
 
-            let started_at = SystemTime::now();
             dump(operation, &container).await?;
-            let run = DumpRun { started_at, finished_at: SystemTime::now() };
-
-            let check = Job::CheckDump { source: source.to_owned(), started_at };
-            operation.run_without_progress(&check).await?;
-            return Ok(Source::Dump(run));
+            return Ok(Source::Dump);
         }
     }
 
     operation.check_no_standalone_users()?;
-    operation.prepare_fence().await?;
-    operation.report_stage(VolumeStage::AwaitingStop);
-    operation.fence_when_stopped().await?;
     Ok(Source::Stop)
 }
 
@@ -279,13 +291,10 @@ pub async fn clone_paused(
     Ok(Some(clone))
 }
 
-/// Deletes the backups that the policy does not keep. A failure is returned as a warning, unless it
-/// means that the new backup may be damaged.
+/// Checks the repository, and deletes the backups that the policy does not keep. A failure is
+/// returned as a warning, unless it means that the new backup may be damaged.
 async fn prune(operation: &Operation, repository: Repository) -> Result<Option<String>, JobError> {
-    let Some(retention) = operation.spec.retention else { return Ok(None) };
-    let BackupRetention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds } =
-        retention;
-    let retention = Retention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds };
+    let retention = operation.spec.retention.map(to_job_retention);
     // Every dump since that one may be truncated without any sign of it.
     let protected_id = Some(operation.volume.loaded_backup_id.clone()).filter(|id| !id.is_empty());
 
@@ -293,9 +302,7 @@ async fn prune(operation: &Operation, repository: Repository) -> Result<Option<S
     let job = Job::Forget { repository, retention, protected_id, now };
     match operation.run_without_progress(&job).await {
         Ok(()) => Ok(None),
-        Err(error) if error.kind == ErrorKind::Corrupt => Err(failure(format!(
-            "{error}; the new backup may be affected, and the next one repairs the repository"
-        ))),
+        Err(error) if error.kind == ErrorKind::Corrupt => Err(error),
         Err(error) => Ok(Some(format!("failed to delete old backups: {error}"))),
     }
 }

@@ -1,8 +1,8 @@
 //! Conversions between the backup types of the API and those of `swarmd-volume`.
 
-use swarm_api::{Backup, BackupConsistency, BackupRepository, KnownBackups, ShrunkDump, time};
+use swarm_api::{Backup, BackupConsistency, BackupRepository, BackupRetention, KnownBackups, time};
 use swarm_spec::backup::{self, InvalidUrl, Location};
-use swarm_volume::job::{Bucket, Expected, Repository, Snapshot, Storage};
+use swarm_volume::job::{Bucket, Expected, Repository, Retention, Snapshot, Storage};
 
 /// Converts a repository for use in a job.
 pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, InvalidUrl> {
@@ -38,6 +38,13 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
     })
 }
 
+/// Converts a retention policy for use in a job.
+pub fn to_job_retention(retention: BackupRetention) -> Retention {
+    let BackupRetention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds } =
+        retention;
+    Retention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds }
+}
+
 /// Converts a snapshot to its API representation.
 pub fn to_backup(snapshot: Snapshot) -> Backup {
     Backup {
@@ -49,8 +56,5 @@ pub fn to_backup(snapshot: Snapshot) -> Backup {
         hostname: snapshot.hostname,
         other_owner: snapshot.other_owner.unwrap_or_default(),
         shrunk_from_bytes: snapshot.shrunk_from_bytes.unwrap_or_default(),
-        shrunk_dump: snapshot
-            .shrunk_dump
-            .map(|dump| ShrunkDump { path: dump.path, size_bytes: dump.size_bytes }),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_api::{BackupConsistency, Task, VolumeStage};
 use swarm_spec::volume::command_scope;
-use swarm_volume::job::{ErrorKind, Job, JobError, Repository};
+use swarm_volume::job::{Job, JobError};
 use tokio::time::timeout;
 
 use super::command;
@@ -62,20 +62,9 @@ async fn restore_into(operation: &Operation, dir: &Path) -> Result<(), JobError>
     let (repository, access) = operation.open_repository().await?;
     let snapshot = Some(operation.spec.backup_id.clone()).filter(|id| !id.is_empty());
     let min_free_bytes = min_free_bytes(dir).await?;
-    let job = Job::Restore {
-        repository: repository.clone(),
-        snapshot,
-        destination: dir.to_owned(),
-        min_free_bytes,
-    };
+    let job = Job::Restore { repository, snapshot, destination: dir.to_owned(), min_free_bytes };
 
-    let backup = match operation.run_snapshot_job(&job).await {
-        Ok(snapshot) => to_backup(snapshot),
-        Err(error) if error.kind == ErrorKind::Corrupt => {
-            return Err(request_repair(operation, repository, error).await);
-        }
-        Err(error) => return Err(error),
-    };
+    let backup = to_backup(operation.run_snapshot_job(&job).await?);
     let is_dump = backup.consistency() == BackupConsistency::Dump;
     operation.report_backup(backup);
     drop(access);
@@ -85,19 +74,6 @@ async fn restore_into(operation: &Operation, dir: &Path) -> Result<(), JobError>
         load_dump(operation, dir).await?;
     }
     Ok(())
-}
-
-/// Keeps later backups from reusing the damaged data, and adds the outcome to `damage`.
-async fn request_repair(
-    operation: &Operation,
-    repository: Repository,
-    damage: JobError,
-) -> JobError {
-    let outcome = match operation.run_without_progress(&Job::RequestRepair { repository }).await {
-        Ok(()) => "the next backup repairs the repository".to_owned(),
-        Err(error) => format!("later backups may reuse the damaged data: {error}"),
-    };
-    JobError::new(damage.kind, format!("{damage}; {outcome}"))
 }
 
 async fn load_dump(operation: &Operation, dir: &Path) -> Result<(), JobError> {

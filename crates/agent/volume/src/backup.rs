@@ -1,74 +1,34 @@
-//! Backups in restic's repository format.
+//! Backups, which the [restic](https://restic.net) program stores and restores.
 //!
-//! `rustic_core` chunks, packs, indexes and prunes. The rest is implemented here, because the
-//! library skips the files that it cannot read, restores without verifying contents, and ignores
-//! restic's locks.
+//! restic also stores a snapshot if some files were unreadable, or changed while it read them. Every
+//! snapshot therefore starts as a *draft*, which no job lists, restores or counts. Only a complete
+//! and consistent draft is published as a backup.
 //!
-//! - `store`: files in a directory or on an S3 server. `backend`: their adapter for `rustic_core`.
-//! - `repository`, `key`, `cipher` and `lock`: opening, creating and locking a repository.
-//! - `source` and `node`: reading a volume. `tree`, `contents`, `blob` and `pack`: reading a
-//!   snapshot. `writer`: writing a volume.
-//! - `change_time`: recognizing unchanged files. `shrink`: recognizing suspiciously small backups.
-//! - `share`: recognizing a share that is not mounted. `dump`: recognizing a failed dump.
-//! - `damage`: recognizing a damaged repository. `repair`: making it usable again.
-//! - `owner`: recognizing the snapshots of other clusters.
-//! - `retention`: selecting the expired snapshots. `prune`: deleting their data.
+//! - `restic`: running the program.
 //! - `create`, `forget`, `restore` and `snapshot`: the jobs.
+//! - `upload`: the passes of a backup, and the files that restic need not read again.
+//! - `retention`: selecting the expired snapshots. `order`: their order despite wrong clocks.
+//! - `shrink`: recognizing suspiciously small backups.
+//! - `owner`: recognizing the snapshots of other clusters.
+//! - `share`: recognizing a share that is not mounted.
 
-mod backend;
-mod blob;
-mod change_time;
-mod cipher;
-mod contents;
 mod create;
-mod damage;
-pub mod dump;
 mod error;
 mod forget;
-mod key;
-mod lock;
-mod node;
 mod order;
 mod owner;
-mod pack;
-mod progress;
-mod prune;
-mod repair;
-mod repository;
+pub mod restic;
 mod restore;
 mod retention;
 pub mod share;
 mod shrink;
 mod snapshot;
-mod source;
-mod store;
-mod tree;
-mod writer;
-
-use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+mod upload;
 
 pub use create::{CreateOptions, create, prepare};
-pub use damage::request_repair;
 pub use forget::forget;
 pub use restore::restore;
 pub use snapshot::list;
 
-/// Maximum number of CPUs that a job uses.
-const MAX_CPUS: usize = 4;
-
-/// Restricts the process to `MAX_CPUS` CPUs, which bounds its memory: `rustic_core` sizes its
-/// thread pools and queues by the number of available CPUs, and has no option for it.
-pub fn limit_cpus() {
-    let Ok(allowed) = sched_getaffinity(None) else { return };
-
-    // Starting at the current CPU spreads concurrent jobs.
-    let current = sched_getcpu();
-    let cpus = (0..CpuSet::MAX_CPU).map(|offset| (current + offset) % CpuSet::MAX_CPU);
-    let mut selected = CpuSet::new();
-    for cpu in cpus.filter(|cpu| allowed.is_set(*cpu)).take(MAX_CPUS) {
-        selected.set(cpu);
-    }
-
-    // The job also works without the limit.
-    let _ = sched_setaffinity(None, &selected);
-}
+/// Path of the volume after confinement. Snapshots record this path, so it must not change.
+pub const DATA_DIR: &str = "/data";

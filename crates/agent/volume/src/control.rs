@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::job::{Command, Event};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Connection of a job to the daemon. Clones share the same state.
 #[derive(Clone)]
@@ -35,6 +38,13 @@ impl Control {
     /// Returns whether the daemon has sent [`Command::Finalize`].
     pub fn should_finalize(&self) -> bool {
         self.finalize.load(Ordering::SeqCst)
+    }
+
+    /// Blocks until the daemon has sent [`Command::Finalize`].
+    pub fn wait_for_finalize(&self) {
+        while !self.should_finalize() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Returns whether the daemon has sent [`Command::Confirm`].

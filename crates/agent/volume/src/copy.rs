@@ -29,8 +29,11 @@ mod walk;
 
 use std::path::Path;
 
+use rustix::fs::{FileType, Statx};
+
 use self::root::Root;
 use self::sender::Writers;
+use self::walk::{Step, Walk};
 use crate::control::Control;
 use crate::job::JobError;
 
@@ -43,6 +46,23 @@ pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Re
 pub(crate) fn capture(source: &Path, control: &Control) -> Result<(), JobError> {
     let unlimited = 0;
     Ok(sender::run(&Root::new(source)?, Writers::Frozen, unlimited, control)?)
+}
+
+/// Passes each regular file below `dir` to `visit`, with its relative path. The tree may be in use.
+pub(crate) fn for_each_file(
+    dir: &Path,
+    mut visit: impl FnMut(&Path, &Statx),
+) -> Result<(), JobError> {
+    let is_live = true;
+    let mut walk = Walk::new(&Root::new(dir)?, is_live)?;
+    while let Some(step) = walk.next_step()? {
+        if let Step::Entry(path, stat) = step
+            && metadata::file_type(&stat) == FileType::RegularFile
+        {
+            visit(&path, &stat);
+        }
+    }
+    Ok(())
 }
 
 /// Runs [`Job::Checksum`](crate::job::Job::Checksum).

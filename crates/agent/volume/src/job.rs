@@ -37,35 +37,28 @@ pub enum Job {
     /// [`ErrorKind::Unsupported`] if the filesystem has none. Emits [`Event::Converged`] when it is
     /// ready, and starts at [`Command::Finalize`].
     Reflink { source: PathBuf, destination: PathBuf },
-    /// Fails unless a command that started at `started_at` has left a plausible dump in `source`.
-    CheckDump { source: PathBuf, started_at: SystemTime },
-    /// Opens the repository, and creates it if it does not exist and is not [`Expected`] to. Repairs
-    /// it if it is damaged.
+    /// Creates the repository if it does not exist and is not [`Expected`] to, and removes stale
+    /// locks. No other job of this node may be writing to the repository.
     Prepare { repository: Repository },
-    /// Makes the next [`Job::Prepare`] or [`Job::Backup`] read all data and repair the repository.
-    RequestRepair { repository: Repository },
-    /// Creates a snapshot of `source` in an existing repository, which it repairs if necessary.
+    /// Creates a snapshot of `source` in an existing repository. [`Job::Forget`] should follow.
     Backup {
         repository: Repository,
         source: PathBuf,
-        /// The directory of which `source` is a [`Job::Reflink`] clone. Only its metadata is read,
-        /// to recognize unchanged files.
-        origin: Option<PathBuf>,
         hostname: String,
         /// Stored as the tag `consistency=VALUE`.
         consistency: String,
-        /// The command that has written a dump into `source`.
-        dump: Option<DumpRun>,
-        /// Whether the snapshot is regular even if it or its dump is much smaller than the previous one.
+        passes: Passes,
+        /// Whether the snapshot is regular even if it is much smaller than the previous one.
         accept_shrink: bool,
     },
-    /// Deletes the snapshots that `retention` does not keep, and the data that only they use. Fails
-    /// with [`ErrorKind::Corrupt`] if the snapshot that replaces them may be damaged.
+    /// Checks the repository, and deletes the drafts that backups have left. If it is damaged, fails
+    /// with [`ErrorKind::Corrupt`] and deletes nothing.
     Forget {
         repository: Repository,
-        retention: Retention,
-        /// ID of a snapshot that is kept in addition. If it is missing or incomplete and the newest
-        /// one is a dump, the job fails.
+        /// If set, also deletes the snapshots that it does not keep, and all unused data.
+        retention: Option<Retention>,
+        /// ID of a snapshot that is kept in addition. If it is missing and the newest one is a dump,
+        /// the job fails.
         protected_id: Option<String>,
         /// The time by which snapshots expire. Those with a later date are kept and not counted.
         now: SystemTime,
@@ -85,21 +78,14 @@ pub enum Job {
 }
 
 impl Job {
-    /// Returns the location of the job's repository, if it has one.
-    pub(crate) fn storage_mut(&mut self) -> Option<&mut Storage> {
-        self.repository_mut().map(|repository| &mut repository.storage)
-    }
-
     pub(crate) fn repository_mut(&mut self) -> Option<&mut Repository> {
         match self {
             Self::Send { .. }
             | Self::Receive { .. }
             | Self::Reflink { .. }
             | Self::Capture { .. }
-            | Self::Checksum { .. }
-            | Self::CheckDump { .. } => None,
+            | Self::Checksum { .. } => None,
             Self::Prepare { repository }
-            | Self::RequestRepair { repository }
             | Self::Backup { repository, .. }
             | Self::Forget { repository, .. }
             | Self::List { repository }
@@ -108,14 +94,17 @@ impl Job {
     }
 }
 
-/// The times between which a dump command ran.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct DumpRun {
-    pub started_at: SystemTime,
-    pub finished_at: SystemTime,
+/// Number of times that a backup reads its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Passes {
+    /// The source is already consistent.
+    One,
+    /// The source is in use. The job uploads it, emits [`Event::Converged`], and uploads the
+    /// remaining changes after [`Command::Finalize`].
+    UntilFinalize,
 }
 
-/// A repository in restic's format.
+/// A restic repository.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Repository {
     pub storage: Storage,
@@ -166,7 +155,7 @@ pub struct Bucket {
     pub endpoint: String,
     pub name: String,
     pub prefix: String,
-    /// Empty selects `us-east-1`.
+    /// If empty, the server is asked for the bucket's region.
     pub region: String,
     /// Certificates to trust in addition to the node's. May be empty.
     pub ca_pem: String,
@@ -204,27 +193,15 @@ pub struct Snapshot {
     /// The snapshot's [`Repository::owner`] if it is not that of the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_owner: Option<String>,
-    /// If the snapshot is much smaller than the last regular one, the size of that one. With
-    /// `shrunk_dump`, the earlier size of the dump.
+    /// If the snapshot is much smaller than the last regular one, the size of that one.
     pub shrunk_from_bytes: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub shrunk_dump: Option<ShrunkDump>,
-}
-
-/// A dump that is much smaller than in the last regular snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShrunkDump {
-    /// Path in the volume, with `*` in place of numbers.
-    pub path: String,
-    /// 0 if the command has not written it.
-    pub size_bytes: u64,
 }
 
 /// Instruction for a running job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Nothing writes to the source of a [`Job::Send`] anymore: send the remaining changes and
-    /// finish.
+    /// Nothing writes to the source of a [`Job::Send`] or [`Job::Backup`] anymore: send the remaining
+    /// changes and finish.
     Finalize,
     /// Nothing wrote to the source of a [`Job::Capture`] between `Finalize` and [`Event::Captured`].
     Confirm,
@@ -239,7 +216,7 @@ pub enum Event {
         total_bytes: u64,
     },
     /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent
-    /// changes, or a [`Job::Reflink`] is ready to start.
+    /// changes, a [`Job::Reflink`] is ready to start, or a [`Job::Backup`] is ready for its final pass.
     Converged,
     /// A [`Job::Capture`] has finished reading its source.
     Captured,

@@ -8,14 +8,12 @@ use std::process::ExitCode;
 
 use swarm_confine::{self as confine, Confinement, Directory};
 
-use crate::backup;
+use crate::backup::{self, DATA_DIR};
 use crate::control::Control;
 use crate::copy;
 use crate::job::{ErrorKind, Event, Expected, Job, JobError, Snapshot, Storage};
 
-/// Paths after confinement. Snapshots record the path of their source, so that one must not change.
-const SOURCE_DIR: &str = "/data";
-const ORIGIN_DIR: &str = "/origin";
+/// Paths after confinement, in addition to [`DATA_DIR`].
 const DESTINATION_DIR: &str = "/destination";
 const REPOSITORY_DIR: &str = "/repository";
 
@@ -62,12 +60,11 @@ fn confine_and_run(
         return Ok(Vec::new());
     }
 
-    if job.storage_mut().is_some() {
-        backup::limit_cpus();
-    }
-    let allow_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
     let directories = relocate(&mut job);
-    let confinement = Confinement { directories, allow_network, ..Confinement::default() };
+    let mut confinement = Confinement { directories, ..Confinement::default() };
+    if let Some(repository) = job.repository_mut() {
+        backup::restic::add_to(&mut confinement, repository)?;
+    }
     confinement.enter().map_err(|error| {
         JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}"))
     })?;
@@ -158,23 +155,21 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
     | Job::Capture { source }
     | Job::Checksum { source }
     | Job::Reflink { source, .. }
-    | Job::CheckDump { source, .. }
     | Job::Backup { source, .. } = job
     {
-        directories.push(relocate_path(source, SOURCE_DIR, false));
+        directories.push(relocate_path(source, DATA_DIR, false));
     }
-    if let Job::Backup { origin: Some(origin), .. } = job {
-        directories.push(relocate_path(origin, ORIGIN_DIR, false));
-    }
-    if let Job::Receive { destination, .. }
-    | Job::Reflink { destination, .. }
-    | Job::Restore { destination, .. } = job
-    {
+    if let Job::Receive { destination, .. } | Job::Reflink { destination, .. } = job {
         directories.push(relocate_path(destination, DESTINATION_DIR, true));
+    }
+    if let Job::Restore { destination, .. } = job {
+        directories.push(relocate_path(destination, DATA_DIR, true));
     }
 
     let is_read_only = matches!(job, Job::List { .. } | Job::Restore { .. });
-    if let Some(Storage::Directory { target, path }) = job.storage_mut() {
+    if let Some(repository) = job.repository_mut()
+        && let Storage::Directory { target, path } = &mut repository.storage
+    {
         let directory = relocate_path(target, REPOSITORY_DIR, !is_read_only);
         directories.push(Directory { subdirectory: std::mem::take(path), ..directory });
     }
@@ -204,26 +199,18 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
             copy::reflink(&source, &destination, control).map(|()| Vec::new())
         }
 
-        Job::CheckDump { source, started_at } => {
-            backup::dump::check(&source, started_at).map(|()| Vec::new())
-        }
-        Job::Prepare { repository } => backup::prepare(&repository, control).map(|()| Vec::new()),
-        Job::RequestRepair { repository } => {
-            backup::request_repair(&repository).map(|()| Vec::new())
-        }
-        Job::Backup { repository, source, origin, hostname, consistency, dump, accept_shrink } => {
-            let options =
-                backup::CreateOptions { origin, hostname, consistency, dump, accept_shrink };
-            Ok(vec![backup::create(&repository, &source, &options, control)?])
+        Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
+        Job::Backup { repository, source: _, hostname, consistency, passes, accept_shrink } => {
+            let options = backup::CreateOptions { hostname, consistency, passes, accept_shrink };
+            Ok(vec![backup::create(&repository, &options, control)?])
         }
         Job::Forget { repository, retention, protected_id, now } => {
             backup::forget(&repository, retention, protected_id.as_deref(), now)
                 .map(|()| Vec::new())
         }
         Job::List { repository } => backup::list(&repository),
-        Job::Restore { repository, snapshot, destination, min_free_bytes } => {
-            let id = snapshot.as_deref();
-            Ok(vec![backup::restore(&repository, id, &destination, min_free_bytes, control)?])
+        Job::Restore { repository, snapshot, destination: _, min_free_bytes } => {
+            Ok(vec![backup::restore(&repository, snapshot.as_deref(), min_free_bytes, control)?])
         }
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use futures::StreamExt;
+use nix::sched::{CloneFlags, unshare};
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -75,7 +76,7 @@ impl Worker {
         let mut command = tokio::process::Command::new(program);
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
         command.stdin(stdin).stdout(stdout).stderr(remote).kill_on_drop(true);
-        let child = command.spawn()?;
+        let child = spawn_in_pid_namespace(command).await?;
 
         let (events, commands) = local.into_split();
         let events = FramedRead::new(events, LinesCodec::new_with_max_length(MAX_EVENT_LEN));
@@ -161,9 +162,26 @@ impl Worker {
     }
 }
 
+/// Starts the first process of a new PID namespace. When that process ends, the kernel kills its
+/// children, such as restic.
+async fn spawn_in_pid_namespace(mut command: tokio::process::Command) -> io::Result<Child> {
+    let runtime = tokio::runtime::Handle::current();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+
+    // The namespace applies to all later children of a thread, so the thread must not be reused.
+    std::thread::Builder::new().spawn(move || {
+        let _context = runtime.enter();
+        let unshared = unshare(CloneFlags::CLONE_NEWPID).map_err(io::Error::from);
+        // If the caller is gone, the child is dropped and thereby killed.
+        let _ = sender.send(unshared.and_then(|()| command.spawn()));
+    })?;
+    receiver.await.map_err(io::Error::other)?
+}
+
 fn is_inherited(variable: &OsStr) -> bool {
     INHERITED_VARIABLES.iter().any(|allowed| variable.eq_ignore_ascii_case(allowed))
 }
+
 /// Returns an asynchronous socket for the daemon and a blocking one for the process.
 fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     let (local, remote) = std::os::unix::net::UnixStream::pair()?;

@@ -48,7 +48,7 @@ const BACKUP_FAILED: Kind = Kind::new(
 const BACKUP_SHRUNK: Kind = Kind::new(
     "backup-shrunk",
     Severity::Error,
-    "The last backup of a volume, or its dump, is less than half the size of the last regular one.",
+    "The last backup of a volume is less than half the size of the last regular one.",
 )
 .notifies(EventType::BackupFailed);
 const BACKUP_OVERDUE: Kind = Kind::new(

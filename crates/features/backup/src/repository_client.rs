@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
 use swarm_spec::backup::InvalidUrl;
-use swarm_volume::job::{Job, JobError, Repository, Retention, Snapshot};
+use swarm_volume::job::{Job, JobError, Passes, Repository, Retention, Snapshot};
 use swarm_volume::worker::Worker;
 
 use crate::{AccessError, RepositoryClient};
@@ -68,10 +68,9 @@ impl ProcessClient {
         let job = |repository| Job::Backup {
             repository,
             source,
-            origin: None,
             hostname,
             consistency,
-            dump: None,
+            passes: Passes::One,
             accept_shrink: true,
         };
         let mut snapshots = self.run(repository, job).await?;
@@ -114,7 +113,7 @@ impl RepositoryClient for ProcessClient {
         keep: u32,
     ) -> BoxFuture<'a, Result<(), AccessError>> {
         Box::pin(async move {
-            let retention = Retention { last: keep, ..Retention::default() };
+            let retention = Some(Retention { last: keep, ..Retention::default() });
             let now = std::time::SystemTime::now();
             let job = |repository| Job::Forget { repository, retention, protected_id: None, now };
             self.run(repository, job).await?;

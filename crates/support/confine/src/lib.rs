@@ -45,6 +45,17 @@ pub struct Directory {
     pub writable: bool,
 }
 
+/// A program that a process can run although it remains root. The program may need the C library,
+/// but no other. It gets a `/tmp` in memory.
+#[derive(Debug)]
+pub struct Program {
+    pub host_path: PathBuf,
+    /// Absolute path after confinement.
+    pub path: &'static str,
+    /// The hostname that the program sees.
+    pub hostname: String,
+}
+
 /// Closes all descriptors except the standard streams, because an inherited one could lead out of
 /// the new root. Must be called before the process opens a file.
 pub fn close_inherited_descriptors() -> io::Result<()> {
@@ -75,6 +86,8 @@ pub struct Confinement {
     /// Whether the host's programs can be run. Requires `user`, and a PID namespace of the
     /// process's own.
     pub allow_programs: bool,
+    /// The only program that can be run. The process must be the first of its PID namespace.
+    pub program: Option<Program>,
     /// Whether symbolic links in `directories` are followed.
     pub follow_symlinks: bool,
     /// User and group ID to switch to. If `None`, the process remains root.
@@ -89,6 +102,9 @@ impl Confinement {
         let mut namespaces = CloneFlags::CLONE_NEWNS;
         namespaces.set(CloneFlags::CLONE_NEWNET, !self.allow_network);
         unshare(namespaces)?;
+        if let Some(program) = &self.program {
+            programs::isolate(program)?;
+        }
         // Otherwise the following mounts could propagate to the host.
         set_mount_flags(Path::new("/"), MsFlags::MS_REC | MsFlags::MS_PRIVATE)?;
 
@@ -110,6 +126,9 @@ impl Confinement {
         }
         if self.allow_programs {
             programs::mount_all()?;
+        }
+        if let Some(program) = &self.program {
+            programs::mount_one(program)?;
         }
 
         // All are opened first, because `bind` changes the working directory.

@@ -31,6 +31,8 @@ const PROGRAMS: &str = "\
     getresgid getresuid getrlimit kill mlock munlock pipe prctl pselect6 rt_sigsuspend select \
     set_tid_address setgid setitimer setresgid setresuid setuid tgkill time utime utimes vfork \
     wait4 waitid";
+/// System calls that start a Go program and wait for it. Safe only in a separate PID namespace.
+const ONE_PROGRAM: &str = "arch_prctl execve set_tid_address tgkill wait4";
 
 /// Installs the filter. Other system calls fail with `ENOSYS`, which makes libraries use their
 /// fallbacks.
@@ -43,6 +45,9 @@ pub fn restrict(confinement: &Confinement) -> Result<(), SeccompError> {
     }
     if confinement.allow_programs {
         groups.push(PROGRAMS);
+    }
+    if confinement.program.is_some() {
+        groups.push(ONE_PROGRAM);
     }
     for name in groups.into_iter().flat_map(str::split_whitespace) {
         // An older libseccomp does not know the newest calls.
@@ -73,13 +78,16 @@ fn conditional_rules(confinement: &Confinement) -> Vec<(&'static str, ScmpArgCom
     let mut rules = if confinement.allow_programs {
         // Threads and processes, but no new namespaces.
         vec![("clone", masked_arg_equals(0, namespaces, 0))]
+    } else if confinement.program.is_some() {
+        vec![
+            ("clone", masked_arg_equals(0, namespaces, 0)),
+            ("kill", arg_equals(1, libc::SIGKILL as u64)),
+        ]
     } else {
         vec![
             // Only threads, and signals only to them.
             ("clone", masked_arg_equals(0, thread | namespaces, thread)),
             ("tgkill", arg_equals(0, std::process::id().into())),
-            // Signal 0 only tests whether the owner of a repository lock exists.
-            ("kill", arg_equals(1, 0)),
             ("prctl", arg_equals(0, libc::PR_SET_NAME as u64)),
         ]
     };

@@ -12,8 +12,6 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("rtnetlink", &["swarm-overlay-net"]),
     ("netlink-*", &["swarm-overlay-net"]),
     ("boringtun", &["swarm-wireguard"]),
-    ("rustic*", &["swarm-volume"]),
-    ("object_store", &["swarm-volume"]),
     ("granit*", &["swarm-compose", "swarm-engine", "swarm-sops"]),
     ("age", &["swarm-sops"]),
     ("sigstore*", &["swarm-signature"]),

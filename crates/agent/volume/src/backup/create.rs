@@ -1,143 +1,109 @@
-//! Creation of a snapshot.
-//!
-//! The library reuses every blob that the index lists, so a snapshot is stored only if the repository
-//! shows no damage. Otherwise the repository is repaired, and the backup runs again.
+//! Creation of a repository and of a backup.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use rustic_core::BackupOptions;
-use rustic_core::repofile::SnapshotFile;
+use jiff::Timestamp;
 
-use super::blob::{Blob, Index};
 use super::error::{Result, other};
-use super::lock::{Mode, Unlocked, with_lock};
-use super::repair::{Attempt, retry_after_repair};
-use super::repository::{self, Files};
-use super::shrink::{self, Candidate};
-use super::snapshot::{CONSISTENCY_TAG, check_not_reverted, read_all, summarize};
-use super::source::Source;
-use super::tree::{Step, Trees};
-use super::{damage, order, owner};
+use super::snapshot::{self, StoredSnapshot, Tag};
+use super::upload::Upload;
+use super::{DATA_DIR, order, restic, shrink};
 use crate::control::Control;
-use crate::job::{DumpRun, Event, Repository, Snapshot};
+use crate::copy;
+use crate::job::{ErrorKind, Event, Passes, Repository, Snapshot};
+
+/// Unit of `stx_blocks`, in bytes.
+const BLOCK_SIZE: u64 = 512;
 
 /// Settings of a backup; see [`Job::Backup`](crate::job::Job::Backup).
 pub struct CreateOptions {
-    pub origin: Option<PathBuf>,
     pub hostname: String,
     pub consistency: String,
-    pub dump: Option<DumpRun>,
+    pub passes: Passes,
     pub accept_shrink: bool,
 }
 
-/// Creates the repository if it does not exist, and repairs it if it is damaged. [`create`] would
-/// also repair it, but possibly while the tasks are stopped.
-pub fn prepare(repository: &Repository, control: &Control) -> Result<()> {
-    retry_after_repair(repository, control, |_| {
-        let Some((files, handle)) = repository::open_if_exists(repository)? else {
-            return repository::create(repository);
-        };
-        let unlocked = with_lock(&files, Mode::Shared, || damage::check(&files, &handle))?;
-        warn_if_locked(unlocked, control);
-        Ok(())
-    })
+/// Creates the repository if it does not exist, and removes the locks of interrupted jobs.
+pub fn prepare(repository: &Repository) -> Result<()> {
+    match restic::run(repository, &["unlock"]) {
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            snapshot::check_may_be_missing(repository)?;
+            restic::run(repository, &["init"])
+        }
+        result => result,
+    }
 }
 
-/// Creates a snapshot of `dir`. The snapshot is stored only if it is complete.
+/// Backs up the volume. The backup exists only if it is complete.
 pub fn create(
     repository: &Repository,
-    dir: &Path,
     options: &CreateOptions,
     control: &Control,
 ) -> Result<Snapshot> {
-    retry_after_repair(repository, control, |attempt| {
-        try_create(repository, dir, options, attempt, control)
-    })
-}
+    let earlier = snapshot::read_all(repository)?.backups;
 
-fn try_create(
-    repository: &Repository,
-    dir: &Path,
-    options: &CreateOptions,
-    attempt: Attempt,
-    control: &Control,
-) -> Result<Snapshot> {
-    let CreateOptions { origin, hostname, consistency, dump, accept_shrink } = options;
-    let (files, handle) = repository::open(repository)?;
-    let backend = &files.backend;
+    // A dump backup has read files that were in use, so a backup of stopped tasks cannot build on it.
+    let has_same_method =
+        |backup: &&StoredSnapshot| backup.tag(Tag::Consistency) == Some(&options.consistency);
+    let parent = earlier.iter().rfind(has_same_method).map(|backup| backup.id.clone());
 
-    let mut snapshot = SnapshotFile { hostname: hostname.clone(), ..SnapshotFile::default() };
-    owner::set(&mut snapshot, &repository.owner);
-    if !consistency.is_empty() {
-        snapshot.tags.add(format!("{CONSISTENCY_TAG}{consistency}"));
+    let mut upload = Upload::new(repository, parent, control)?;
+    if options.passes == Passes::UntilFinalize {
+        upload.run_live_passes()?;
+        control.emit(&Event::Converged);
+        control.wait_for_finalize();
     }
 
-    let mut options = BackupOptions::default();
-    // Despite its name, this option makes the library compare the inode numbers.
-    options.parent_opts.ignore_inode = true;
-    // The library never stores a tree that the previous snapshot has, even if the index lacks it. This
-    // option makes it ignore that snapshot.
-    options.parent_opts.force = attempt == Attempt::AfterRepair;
-
-    let unlocked = with_lock(&files, Mode::Shared, || {
-        let earlier = read_all(&files, &handle)?;
-        // The new backup is the remedy, so it must not fail.
-        if let Err(error) = check_not_reverted(repository, earlier.last()) {
-            control.emit(&Event::Warning(error.message));
-        }
-
-        order::append(&mut snapshot, &earlier);
-
-        let source = Source::new(dir, origin.clone(), backend.clone(), control)?;
-        let size = source.total_bytes();
-        let candidate = Candidate { dir, size, dump: *dump, accept_shrink: *accept_shrink };
-        shrink::assess(&mut snapshot, &candidate, &earlier, &repository.owner)?;
-
-        let handle = backend.convert("read the index", handle.to_indexed_ids())?;
-        let snapshot = handle.archive(&options, &source, snapshot, &[dir.to_owned()]);
-        let snapshot = backend.convert("store the files", snapshot)?;
-
-        // At this point, the check also covers the new packs and the time that the backup took.
-        let handle = handle.drop_index();
-        damage::check(&files, &handle)?;
-
-        let index = backend.convert("read the index", handle.to_indexed())?;
-        check_complete(&files, &index, &snapshot, source.entry_count())?;
-        backend.commit_snapshot()?;
-        Ok(summarize(&snapshot, &repository.owner))
-    })?;
-    Ok(warn_if_locked(unlocked, control))
-}
-
-/// Returns the result of the work. A lock that remains does not invalidate it.
-fn warn_if_locked<T>(unlocked: Unlocked<T>, control: &Control) -> T {
-    if let Err(error) = unlocked.removal {
+    // The new backup is the remedy, so it must not fail.
+    if let Err(error) = snapshot::check_not_reverted(repository, earlier.last()) {
         control.emit(&Event::Warning(error.message));
     }
-    unlocked.value
+
+    let now = Timestamp::now();
+    let tags = tags(options, &earlier, &repository.owner, now)?;
+    let draft_id = upload.run_final_pass(tags)?;
+    let backup = publish(repository, &draft_id, &options.hostname, now)?;
+    Ok(backup.summarize(&repository.owner))
 }
 
-/// Checks that the snapshot has `expected` entries and that their contents are in the index. The
-/// library omits an entry after any error, and a blob if it has just stored one of the other type
-/// with the same ID.
-fn check_complete(
-    files: &Files,
-    index: &Index,
-    snapshot: &SnapshotFile,
-    expected: u64,
-) -> Result<()> {
-    let mut count = 0;
-    Trees::new(files, index).walk(snapshot.tree, Path::new("/"), |step| {
-        let Step::Entry(_, node) = step else { return Ok(()) };
-        count += 1;
-        for id in node.content.iter().flatten() {
-            Blob::find(index, id)?;
-        }
-        Ok(())
+/// Measures the volume, and returns the tags of its backup.
+fn tags(
+    options: &CreateOptions,
+    earlier: &[StoredSnapshot],
+    owner: &str,
+    now: Timestamp,
+) -> Result<Vec<String>> {
+    let mut size = 0u64;
+    let mut disk_usage = 0u64;
+    copy::for_each_file(Path::new(DATA_DIR), |_, stat| {
+        size = size.saturating_add(stat.stx_size);
+        // Holes need no space, and the links of a file share theirs.
+        let allocated = stat.stx_size.min(stat.stx_blocks.saturating_mul(BLOCK_SIZE));
+        disk_usage = disk_usage.saturating_add(allocated / u64::from(stat.stx_nlink.max(1)));
     })?;
 
-    if count != expected {
-        return Err(other(format_args!("the backup contains {count} files instead of {expected}")));
+    let mut tags =
+        vec![Tag::Consistency.with(&options.consistency), Tag::DiskUsage.with(disk_usage)];
+    tags.extend(order::tag_for_new(now, earlier));
+    if !options.accept_shrink {
+        tags.extend(shrink::tag_for_new(size, earlier, owner));
     }
-    Ok(())
+    Ok(tags)
+}
+
+/// Copies a draft to a snapshot with the real host and time. Unlike `restic tag`, this needs no
+/// exclusive lock, and no permission to delete files.
+fn publish(
+    repository: &Repository,
+    draft_id: &str,
+    hostname: &str,
+    time: Timestamp,
+) -> Result<StoredSnapshot> {
+    let host = format!("--new-host={hostname}");
+    let time = format!("--new-time={}", time.strftime("%F %T%.f"));
+    restic::run(repository, &["rewrite", "--quiet", &host, &time, draft_id])?;
+
+    let backups = snapshot::read_all(repository)?.backups;
+    let backup = backups.into_iter().find(|backup| backup.original == draft_id);
+    backup.ok_or_else(|| other("the new backup is missing from the repository"))
 }

@@ -4,36 +4,31 @@
 //! A snapshot that is not dated after all others gets a tag with its position, so the order also
 //! applies in a new cluster. Its date is not changed, because it may be the correct one.
 
-use rustic_core::repofile::SnapshotFile;
+use jiff::Timestamp;
 
-/// Prefix of the tag that replaces the time for sorting, in nanoseconds since the Unix epoch.
-const TAG: &str = "position=";
+use super::snapshot::{StoredSnapshot, Tag};
 
-fn position(snapshot: &SnapshotFile) -> i128 {
-    let tagged = snapshot.tags.iter().find_map(|tag| tag.strip_prefix(TAG)?.parse().ok());
-    tagged.unwrap_or_else(|| snapshot.time.timestamp().as_nanosecond())
+fn position(snapshot: &StoredSnapshot) -> i128 {
+    snapshot.number(Tag::Position).unwrap_or_else(|| snapshot.time.as_nanosecond())
 }
 
-/// Makes a new snapshot sort after the `earlier` ones.
-pub fn append(snapshot: &mut SnapshotFile, earlier: &[SnapshotFile]) {
-    if let Some(last) = earlier.iter().map(position).max()
-        && position(snapshot) <= last
-    {
-        snapshot.tags.add(format!("{TAG}{}", last.saturating_add(1)));
-    }
+/// Returns the tag that a snapshot of `time` needs in order to sort after the `earlier` ones.
+pub fn tag_for_new(time: Timestamp, earlier: &[StoredSnapshot]) -> Option<String> {
+    let last = earlier.iter().map(position).max()?;
+    (time.as_nanosecond() <= last).then(|| Tag::Position.with(last.saturating_add(1)))
 }
 
 /// Sorts snapshots by creation, oldest first.
-pub fn sort(snapshots: &mut [SnapshotFile]) {
-    snapshots.sort_by_key(|snapshot| (position(snapshot), snapshot.id));
+pub fn sort(snapshots: &mut [StoredSnapshot]) {
+    snapshots.sort_by_cached_key(|snapshot| (position(snapshot), snapshot.id.clone()));
 }
 
 /// Returns the sorted `snapshots` without those that are dated after a successor.
-pub fn without_postdated(snapshots: &[SnapshotFile]) -> Vec<SnapshotFile> {
-    let mut consistent: Vec<SnapshotFile> = Vec::new();
+pub fn without_postdated<'a>(snapshots: &[&'a StoredSnapshot]) -> Vec<&'a StoredSnapshot> {
+    let mut consistent: Vec<&StoredSnapshot> = Vec::new();
     for snapshot in snapshots.iter().rev() {
         if consistent.last().is_none_or(|next| snapshot.time <= next.time) {
-            consistent.push(snapshot.clone());
+            consistent.push(snapshot);
         }
     }
 
@@ -43,25 +38,22 @@ pub fn without_postdated(snapshots: &[SnapshotFile]) -> Vec<SnapshotFile> {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use rustic_core::Id;
-    use rustic_core::jiff::tz::TimeZone;
-    use rustic_core::jiff::{Timestamp, Zoned};
-
     use super::*;
 
     /// Returns the time at which a number of hours have passed since a midnight.
-    pub fn at_hour(hour: i64) -> Zoned {
-        Timestamp::from_second((20_000 * 24 + hour) * 3600).unwrap().to_zoned(TimeZone::UTC)
+    pub fn at_hour(hour: i64) -> Timestamp {
+        Timestamp::from_second((20_000 * 24 + hour) * 3600).unwrap()
     }
 
-    /// Returns snapshots that were created in this order, with the clock at these hours.
-    pub fn created_at(hours: &[i64]) -> Vec<SnapshotFile> {
+    /// Returns snapshots that were created in this order, with the clock at these hours. The ID of
+    /// each is its index.
+    pub fn created_at(hours: &[i64]) -> Vec<StoredSnapshot> {
         let mut snapshots = Vec::new();
-        for hour in hours {
-            let id = Id::random().into();
-            let mut snapshot = SnapshotFile { id, time: at_hour(*hour), ..SnapshotFile::default() };
-            append(&mut snapshot, &snapshots);
-            snapshots.push(snapshot);
+        for (index, hour) in hours.iter().enumerate() {
+            let time = at_hour(*hour);
+            let tags = Vec::from_iter(tag_for_new(time, &snapshots));
+            let id = index.to_string();
+            snapshots.push(StoredSnapshot { id, time, tags, ..StoredSnapshot::default() });
         }
         snapshots
     }
@@ -73,7 +65,7 @@ pub(super) mod tests {
         sorted.reverse();
         sort(&mut sorted);
 
-        assert!(sorted.iter().map(|snapshot| snapshot.id).eq(created.iter().map(|s| s.id)));
-        assert!(created[2].tags.iter().next().is_none(), "a later date needs no tag");
+        assert!(sorted.iter().map(|snapshot| &snapshot.id).eq(created.iter().map(|s| &s.id)));
+        assert!(created[2].tags.is_empty(), "a later date needs no tag");
     }
 }

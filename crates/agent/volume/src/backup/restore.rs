@@ -1,99 +1,122 @@
-//! Restoration of a snapshot.
+//! Restoration of a backup.
 
-use std::collections::HashSet;
 use std::fs::{self, File};
-use std::path::Path;
 
-use rustic_core::TreeId;
-
-use super::blob::{Blob, Index};
-use super::error::{Result, file_error, other};
-use super::progress::Progress;
-use super::tree::{Step, Trees};
-use super::writer::{BLOCK_SIZE, Writer, link_key};
-use super::{repository, snapshot};
+use super::DATA_DIR;
+use super::error::{Result, other};
+use super::restic::{Line, Message, Restic};
+use super::snapshot::{self, StoredSnapshot, Tag};
 use crate::control::Control;
-use crate::job::{ErrorKind, JobError, Repository, Snapshot};
+use crate::job::{ErrorKind, Event, JobError, Repository, Snapshot};
 
-/// Estimated disk usage of an inode and its directory entry, in bytes.
-const ENTRY_SIZE: u64 = 256;
-
-/// Restores a snapshot, by default the latest, into an empty directory and syncs it to disk.
+/// Restores a backup, by default the latest, into the empty volume and syncs it to disk. restic
+/// checks the hash of all data that it reads.
 pub fn restore(
     repository: &Repository,
     id: Option<&str>,
-    destination: &Path,
     min_free_bytes: u64,
     control: &Control,
 ) -> Result<Snapshot> {
-    let error = |error| file_error("restore", destination, error);
     // Opened before the first write, so that `syncfs` reports all writeback errors.
-    let dir = File::open(destination).map_err(error)?;
-    if fs::read_dir(destination).map_err(error)?.next().is_some() {
+    let volume = File::open(DATA_DIR).map_err(other)?;
+    if fs::read_dir(DATA_DIR).map_err(other)?.next().is_some() {
         return Err(other("the destination of the restore is not empty"));
     }
 
-    let (files, handle) = repository::open(repository)?;
-    let snapshot = snapshot::find(&files, &handle, id, &repository.owner)?;
-    if id.is_none() {
-        snapshot::check_not_reverted(repository, Some(&snapshot))?;
-    }
+    let backup = match id {
+        Some(id) => snapshot::find(repository, id)?,
+        None => {
+            let latest = snapshot::latest(repository)?;
+            snapshot::check_not_reverted(repository, Some(&latest))?;
+            latest
+        }
+    };
 
-    let index = files.backend.convert("read the index", handle.to_indexed())?;
-    let mut trees = Trees::new(&files, &index);
-    let root = trees.find_root(&snapshot)?;
+    let space = Space::reserve(&volume, min_free_bytes, &backup)?;
+    let result = download(repository, &backup, &space, control);
+    // A full disk explains restic's errors better than they do.
+    space.check()?;
+    result?;
 
-    let stat = rustix::fs::fstatvfs(&dir).map_err(|errno| error(errno.into()))?;
-    let available = stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(min_free_bytes);
-    let total_bytes = measure(&mut trees, &index, root.tree, available)?;
-
-    let mut writer = Writer::new(&files, &index, Progress::new(control, total_bytes));
-    trees.walk(root.tree, destination, |step| writer.add(step))?;
-    if let Some(node) = &root.node {
-        writer.add(Step::Leave(destination, node))?;
-    }
-    writer.flush()?;
-    rustix::fs::syncfs(&dir).map_err(|errno| error(errno.into()))?;
-    Ok(snapshot::summarize(&snapshot, &repository.owner))
+    rustix::fs::syncfs(&volume)
+        .map_err(|error| other(format_args!("failed to write the restored files: {error}")))?;
+    Ok(backup.summarize(&repository.owner))
 }
 
-/// Returns the number of bytes to download. Fails as soon as the files need more than `available`
-/// bytes of disk space, which also bounds the traversal of a snapshot whose trees refer to each
-/// other many times.
-fn measure(trees: &mut Trees<'_>, index: &Index, tree: TreeId, available: u64) -> Result<u64> {
-    let mut total_bytes = 0;
-    let mut disk_usage = 0;
-    let mut links = HashSet::new();
+fn download(
+    repository: &Repository,
+    backup: &StoredSnapshot,
+    space: &Space<'_>,
+    control: &Control,
+) -> Result<()> {
+    let (source, target) = match &backup.paths[..] {
+        // Restoring the directory itself also restores its owner and mode.
+        [path] if path == DATA_DIR => (backup.id.clone(), "/"),
+        // A user has created this snapshot with `restic backup PATH`.
+        [path] => (format!("{}:{path}", backup.id), DATA_DIR),
+        _ => (backup.id.clone(), DATA_DIR),
+    };
 
-    trees.walk(tree, Path::new("/"), |step| {
-        let Step::Entry(_, node) = step else { return Ok(()) };
-
-        // The contents of a hard-linked file are counted once. Zeros become holes.
-        let mut size = 0;
-        let is_first_link = link_key(node).is_none_or(|key| links.insert(key));
-        if is_first_link {
-            for id in node.content.iter().flatten() {
-                let blob = Blob::find(index, id)?;
-                if !blob.is_zero() {
-                    size += blob.size;
-                }
+    let args = ["restore", "--no-lock", "--sparse", "--target", target, &source];
+    let mut restic = Restic::start(repository, &args)?;
+    while let Some(line) = restic.next_line()? {
+        match line {
+            Line::Message(Message::Status { bytes_done: done_bytes, total_bytes }) => {
+                control.emit(&Event::Progress { done_bytes, total_bytes });
+                space.check()?;
             }
+            Line::Message(Message::Error(error)) => {
+                return Err(other(format_args!(
+                    "failed to restore {error}; if the repository is damaged, see \"Repair a \
+                     damaged repository\" in the backup guide"
+                )));
+            }
+            _ => {}
         }
-        total_bytes += size;
+    }
+    restic.finish()
+}
 
-        // A directory takes at least one block.
-        let stored_size = if node.is_dir() { size.max(1) } else { size };
-        disk_usage += ENTRY_SIZE + stored_size.next_multiple_of(BLOCK_SIZE as u64);
-        if disk_usage > available {
-            let message = format!(
-                "insufficient disk space: the backup needs at least {} MB, and {} MB are available",
-                disk_usage.div_ceil(1_000_000),
-                available / 1_000_000
-            );
-            return Err(JobError::new(ErrorKind::InsufficientSpace, message));
+/// The free space of the volume's filesystem. It is checked throughout the restore, because a hostile
+/// snapshot can be far larger than it claims.
+struct Space<'a> {
+    volume: &'a File,
+    min_free_bytes: u64,
+    /// Bytes that the restore could use when it started.
+    usable_bytes: u64,
+}
+
+impl<'a> Space<'a> {
+    /// Fails if the backup is known not to fit.
+    fn reserve(volume: &'a File, min_free_bytes: u64, backup: &StoredSnapshot) -> Result<Self> {
+        let usable_bytes = free_bytes(volume)?.saturating_sub(min_free_bytes);
+        let space = Self { volume, min_free_bytes, usable_bytes };
+
+        let needed_bytes: u64 = backup.number(Tag::DiskUsage).unwrap_or(0);
+        if needed_bytes > usable_bytes {
+            return Err(space.error(needed_bytes));
+        }
+        Ok(space)
+    }
+
+    fn check(&self) -> Result<()> {
+        if free_bytes(self.volume)? <= self.min_free_bytes {
+            return Err(self.error(self.usable_bytes + 1));
         }
         Ok(())
-    })?;
+    }
 
-    Ok(total_bytes)
+    fn error(&self, needed_bytes: u64) -> JobError {
+        let message = format!(
+            "insufficient disk space: the backup needs at least {} MB, and {} MB are available",
+            needed_bytes.div_ceil(1_000_000),
+            self.usable_bytes / 1_000_000
+        );
+        JobError::new(ErrorKind::InsufficientSpace, message)
+    }
+}
+
+fn free_bytes(volume: &File) -> Result<u64> {
+    let stat = rustix::fs::fstatvfs(volume).map_err(other)?;
+    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }

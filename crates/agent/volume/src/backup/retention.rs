@@ -1,135 +1,113 @@
-//! The retention policy: a pure decision about which snapshots have expired.
+//! The retention policy: a pure decision about which backups have expired.
 //!
-//! A snapshot that is shrunk or incomplete expires like any other, but does not count against those
-//! that are not.
+//! The counts mean the same as for `restic forget`, which cannot express the other rules: a backup
+//! that is shrunk or has a wrong date expires like any other, but displaces no regular one.
 
 use std::collections::HashSet;
 
-use rustic_core::jiff::Zoned;
-use rustic_core::repofile::{SnapshotFile, SnapshotId};
-use rustic_core::{KeepOptions, RusticResult};
+use jiff::Timestamp;
 
 use super::error::{Result, other};
 use super::order;
 use super::shrink::is_regular;
+use super::snapshot::StoredSnapshot;
 use crate::job::Retention;
 
-/// A policy that keeps at least one snapshot.
-pub struct Policy {
-    keep: KeepOptions,
-    last: usize,
-    min_age_seconds: i64,
-}
-
-impl Policy {
-    /// Fails if `retention` keeps nothing.
-    pub fn new(retention: Retention) -> Result<Self> {
-        let Retention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds } = retention;
-        if [last, hourly, daily, weekly, monthly, yearly] == [0; 6] {
-            return Err(other("invalid retention policy: it must keep at least one backup"));
-        }
-
-        let keep = KeepOptions::default()
-            .keep_last(keep_count(last))
-            .keep_hourly(keep_count(hourly))
-            .keep_daily(keep_count(daily))
-            .keep_weekly(keep_count(weekly))
-            .keep_monthly(keep_count(monthly))
-            .keep_yearly(keep_count(yearly));
-        let min_age_seconds = i64::try_from(min_age_seconds).unwrap_or(i64::MAX);
-        Ok(Self { keep, last: last.max(1) as usize, min_age_seconds })
+/// Returns the backups to delete, or fails if `retention` keeps nothing. `backups` must be sorted by
+/// creation.
+///
+/// Backups that are dated in the future are kept and not counted, because a node whose clock was
+/// ahead would otherwise cause the deletion of the backup that was just created.
+pub fn expired(
+    retention: Retention,
+    backups: &[StoredSnapshot],
+    now: Timestamp,
+) -> Result<Vec<&StoredSnapshot>> {
+    let Retention { last, hourly, daily, weekly, monthly, yearly, min_age_seconds } = retention;
+    if [last, hourly, daily, weekly, monthly, yearly] == [0; 6] {
+        return Err(other("invalid retention policy: it must keep at least one backup"));
     }
 
-    /// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a
-    /// node whose clock was ahead would otherwise cause the deletion of the backup that was just
-    /// created. `snapshots` must be sorted by creation.
-    pub fn expired<'s>(
-        &self,
-        snapshots: &'s [SnapshotFile],
-        incomplete: &HashSet<SnapshotId>,
-        now: &Zoned,
-    ) -> RusticResult<Vec<&'s SnapshotFile>> {
-        let past = || snapshots.iter().filter(|snapshot| is_past(snapshot, now));
-        let complete = || past().filter(|snapshot| !incomplete.contains(&snapshot.id));
-        let groups: [Vec<SnapshotFile>; 4] = [
-            past().cloned().collect(),
-            past().filter(|snapshot| is_regular(snapshot)).cloned().collect(),
-            complete().cloned().collect(),
-            complete().filter(|snapshot| is_regular(snapshot)).cloned().collect(),
-        ];
+    // Each format names a period, in UTC.
+    let periods = [
+        (last, "%F %T%.f"),
+        (hourly, "%F %H"),
+        (daily, "%F"),
+        (weekly, "%G %V"),
+        (monthly, "%Y %m"),
+        (yearly, "%Y"),
+    ];
+    let past: Vec<&StoredSnapshot> = backups.iter().filter(|backup| backup.time <= now).collect();
+    let regular = past.iter().copied().filter(|backup| is_regular(backup)).collect();
 
-        let mut kept = HashSet::new();
-        for group in groups {
-            kept.extend(group.iter().rev().take(self.last).map(|snapshot| snapshot.id));
+    let mut kept = HashSet::new();
+    for group in [past.clone(), regular] {
+        kept.extend(group.iter().rev().take(last.max(1) as usize).map(|backup| &backup.id));
 
-            // The library sorts by time. If that contradicts the order, either date may be wrong.
-            for candidates in [order::without_postdated(&group), group] {
-                let decisions = self.keep.apply(candidates, now)?.into_iter();
-                kept.extend(
-                    decisions.filter(|decision| decision.keep).map(|kept| kept.snapshot.id),
-                );
+        // If the dates of two backups contradict their order, either date may be wrong.
+        for candidates in [order::without_postdated(&group), group] {
+            for (count, format) in periods {
+                kept.extend(newest_per_period(candidates.clone(), count, format));
             }
         }
-
-        let newest_expirable = now.timestamp().as_second().saturating_sub(self.min_age_seconds);
-        let old =
-            past().filter(|snapshot| snapshot.time.timestamp().as_second() <= newest_expirable);
-        Ok(old.filter(|snapshot| !kept.contains(&snapshot.id)).collect())
     }
+
+    let newest_expirable = now.as_second().saturating_sub_unsigned(min_age_seconds);
+    let mut expired = past;
+    expired.retain(|b| b.time.as_second() <= newest_expirable && !kept.contains(&b.id));
+    Ok(expired)
 }
 
-/// Returns whether the snapshot is not dated in the future.
-pub fn is_past(snapshot: &SnapshotFile, now: &Zoned) -> bool {
-    snapshot.time.timestamp() <= now.timestamp()
-}
-
-/// Converts a count for the library. Zero disables the rule.
-fn keep_count(count: u32) -> Option<i32> {
-    (count > 0).then(|| i32::try_from(count).unwrap_or(i32::MAX))
+/// Returns the ID of the newest backup in each of the last `count` periods that have a backup.
+fn newest_per_period<'a>(
+    mut backups: Vec<&'a StoredSnapshot>,
+    count: u32,
+    format: &str,
+) -> Vec<&'a String> {
+    backups.sort_by_key(|backup| backup.time);
+    backups.reverse();
+    backups.dedup_by_key(|backup| backup.time.strftime(format).to_string());
+    backups.into_iter().take(count as usize).map(|backup| &backup.id).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use rustic_core::Id;
-    use rustic_core::jiff::SignedDuration;
-
     use super::*;
     use crate::backup::order::tests::{at_hour, created_at};
 
-    /// Returns the indexes of the snapshots that have expired at the hour `now`.
-    fn expired(retention: Retention, hours: &[i64], now: i64) -> Vec<usize> {
-        let snapshots = created_at(hours);
-        let policy = Policy::new(retention).unwrap();
-        let expired = policy.expired(&snapshots, &HashSet::new(), &at_hour(now)).unwrap();
+    /// Returns the indexes of the backups that have expired at the hour `now`.
+    fn expired_at(retention: Retention, hours: &[i64], now: i64) -> Vec<usize> {
+        let backups = created_at(hours);
+        let expired = expired(retention, &backups, at_hour(now)).unwrap();
+        expired.iter().map(|backup| backup.id.parse().unwrap()).collect()
+    }
 
-        let is_expired = |index: &usize| expired.iter().any(|s| s.id == snapshots[*index].id);
-        (0..hours.len()).filter(is_expired).collect()
+    #[test]
+    fn keeps_the_newest_backup_of_each_period() {
+        // Hour 0 is the start of Friday, October 4, 2024.
+        let hours = [-2400, -100, 1, 2, 71, 72, 73, 73];
+        let none = Retention::default();
+
+        assert_eq!(expired_at(Retention { hourly: 2, ..none }, &hours, 74), [0, 1, 2, 3, 4, 6]);
+        assert_eq!(expired_at(Retention { daily: 3, ..none }, &hours, 74), [0, 1, 2, 5, 6]);
+        assert_eq!(expired_at(Retention { weekly: 2, ..none }, &hours, 74), [0, 1, 2, 3, 5, 6]);
+        assert_eq!(expired_at(Retention { monthly: 3, ..none }, &hours, 74), [2, 3, 4, 5, 6]);
+        assert_eq!(expired_at(Retention { yearly: 2, ..none }, &hours, 74), [0, 1, 2, 3, 4, 5, 6]);
     }
 
     #[test]
     fn wrong_dates_displace_no_backup() {
         let last = Retention { last: 2, ..Retention::default() };
-        assert_eq!(expired(last, &[1, 2, 3, -50, 4], 5), [0, 1], "one is backdated");
+        assert_eq!(expired_at(last, &[1, 2, 3, -50, 4], 5), [0, 1], "one is backdated");
 
         let daily = Retention { daily: 2, ..Retention::default() };
-        assert!(expired(daily, &[1, 25, 100, 200, 300], 26).is_empty(), "the clock is ahead");
-        assert_eq!(expired(daily, &[1, 47, 25, 49], 50), [0], "a wrong date has come");
+        assert!(expired_at(daily, &[1, 25, 100, 200, 300], 26).is_empty(), "the clock is ahead");
+        assert_eq!(expired_at(daily, &[1, 47, 25, 49], 50), [0], "a wrong date has come");
     }
 
     #[test]
-    fn future_snapshot_does_not_displace_the_latest_backup() {
-        let now = Zoned::now();
-        let snapshots = [-2, -1, 1].map(|hours| SnapshotFile {
-            id: Id::random().into(),
-            time: now.checked_add(SignedDuration::from_hours(hours)).unwrap(),
-            ..SnapshotFile::default()
-        });
-        let policy = Policy::new(Retention { last: 1, ..Retention::default() }).unwrap();
-
-        let expired = policy.expired(&snapshots, &HashSet::new(), &now).unwrap();
-        assert_eq!(
-            expired.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>(),
-            [snapshots[0].id]
-        );
+    fn future_backup_does_not_displace_the_latest_one() {
+        let last = Retention { last: 1, ..Retention::default() };
+        assert_eq!(expired_at(last, &[-2, -1, 1], 0), [0]);
     }
 }

@@ -1,90 +1,201 @@
 //! Listing and selecting snapshots.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
 
-use rustic_core::FileType;
-use rustic_core::jiff::Timestamp;
-use rustic_core::repofile::SnapshotFile;
+use jiff::Timestamp;
+use serde::{Deserialize, Deserializer};
 
 use super::error::{Result, corrupt, other};
-use super::repository::{self, Files, Handle};
-use super::{damage, order, owner, shrink};
-use crate::job::{ErrorKind, JobError, Repository, Snapshot};
+use super::restic::{Line, Restic};
+use super::{order, owner};
+use crate::job::{ErrorKind, Expected, JobError, Repository, Snapshot};
 
-/// Prefix of the tag that records how consistency was ensured.
-pub const CONSISTENCY_TAG: &str = "consistency=";
+/// The host of a draft. No node can have this name.
+pub const DRAFT_HOST: &str = "(draft)";
+/// The time of a draft, which keeps `restic restore latest` from preferring it to a backup.
+pub const DRAFT_TIME: &str = "1970-01-01 00:00:00";
+/// Length of a backup ID in messages, as in the output of `swarmctl`.
+pub const SHORT_ID_LEN: usize = 12;
 
-/// Lists the snapshots, oldest first. A repository that does not exist has none.
-pub fn list(repository: &Repository) -> Result<Vec<Snapshot>> {
-    let Some((files, handle)) = repository::open_if_exists(repository)? else {
-        return Ok(Vec::new());
-    };
-    match read_all(&files, &handle) {
-        Ok(snapshots) => {
-            Ok(snapshots.iter().map(|snapshot| summarize(snapshot, &repository.owner)).collect())
+/// A snapshot as `restic snapshots` prints it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct StoredSnapshot {
+    pub id: String,
+    #[serde(deserialize_with = "parse_time")]
+    pub time: Timestamp,
+    pub hostname: String,
+    pub paths: Vec<String>,
+    pub tags: Vec<String>,
+    /// ID of the snapshot from which `restic rewrite` has created this one. May be empty.
+    pub original: String,
+    pub summary: Summary,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    pub total_bytes_processed: u64,
+    pub data_added_packed: u64,
+}
+
+/// The keys of our tags, which have the form `KEY=VALUE`. Tags also apply in a new cluster.
+#[derive(Clone, Copy)]
+pub enum Tag {
+    /// The [`Repository::owner`] that has created the snapshot.
+    Cluster,
+    /// The method that has made the files consistent.
+    Consistency,
+    /// Bytes that the files occupied on the disk.
+    DiskUsage,
+    /// Bytes that the earlier passes of the backup have added to the repository.
+    AddedEarlier,
+    /// Replaces the time for sorting, in nanoseconds since the Unix epoch.
+    Position,
+    /// Size of the last regular backup, in bytes, if this one is much smaller.
+    ShrunkFrom,
+}
+
+impl Tag {
+    pub fn with(self, value: impl Display) -> String {
+        format!("{}{value}", self.prefix())
+    }
+
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster=",
+            Self::Consistency => "consistency=",
+            Self::DiskUsage => "disk-usage=",
+            Self::AddedEarlier => "added-earlier=",
+            Self::Position => "position=",
+            Self::ShrunkFrom => "shrunk-from=",
         }
-        Err(error) if error.kind == ErrorKind::Corrupt => {
-            Err(name_damaged(&files).unwrap_or(error))
+    }
+}
+
+impl StoredSnapshot {
+    pub fn tag(&self, tag: Tag) -> Option<&str> {
+        self.tags.iter().find_map(|text| text.strip_prefix(tag.prefix()))
+    }
+
+    pub fn number<T: FromStr>(&self, tag: Tag) -> Option<T> {
+        self.tag(tag)?.parse().ok()
+    }
+
+    /// Converts the snapshot for the daemon of the cluster `own`.
+    pub fn summarize(&self, own: &str) -> Snapshot {
+        let added_earlier = self.number(Tag::AddedEarlier).unwrap_or(0);
+        Snapshot {
+            id: self.id.clone(),
+            created_at: self.time.as_nanosecond().try_into().unwrap_or_default(),
+            size_bytes: self.summary.total_bytes_processed,
+            added_bytes: self.summary.data_added_packed.saturating_add(added_earlier),
+            hostname: self.hostname.clone(),
+            consistency: self.tag(Tag::Consistency).unwrap_or_default().to_owned(),
+            other_owner: owner::other(self, own).map(str::to_owned),
+            shrunk_from_bytes: self.number(Tag::ShrunkFrom),
+        }
+    }
+}
+
+fn parse_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+}
+
+/// The snapshots of a repository.
+pub struct Listing {
+    /// Oldest first.
+    pub backups: Vec<StoredSnapshot>,
+    pub drafts: Vec<StoredSnapshot>,
+    /// restic's warning about a snapshot that it could not read.
+    warning: Option<String>,
+}
+
+/// Reads the snapshots, except for damaged ones.
+pub fn read_all(repository: &Repository) -> Result<Listing> {
+    let mut restic = Restic::start(repository, &["snapshots", "--no-lock"])?;
+    let mut snapshots = None;
+    let mut warning = None;
+    while let Some(line) = restic.next_line()? {
+        match line {
+            Line::Snapshots(list) => snapshots = Some(list),
+            Line::Text(text) => warning = Some(text),
+            Line::Message(_) => {}
+        }
+    }
+    restic.finish()?;
+
+    let snapshots = snapshots.ok_or_else(|| corrupt("the list of snapshots is invalid"))?;
+    let (drafts, mut backups): (Vec<_>, Vec<_>) =
+        snapshots.into_iter().partition(|snapshot| snapshot.hostname == DRAFT_HOST);
+    order::sort(&mut backups);
+    Ok(Listing { backups, drafts, warning })
+}
+
+/// Reads the backups, oldest first. Fails if one is damaged, because a restore would otherwise use
+/// older data than the user expects.
+fn read_complete(repository: &Repository) -> Result<Vec<StoredSnapshot>> {
+    let mut listing = read_all(repository)?;
+
+    // Another job may have deleted the snapshot while restic was reading it.
+    if listing.warning.is_some() {
+        listing = read_all(repository)?;
+    }
+
+    match listing.warning {
+        None => Ok(listing.backups),
+        Some(warning) => Err(corrupt(format_args!("{warning:.400}"))),
+    }
+}
+
+/// Lists the backups, oldest first. A repository that does not exist has none.
+pub fn list(repository: &Repository) -> Result<Vec<Snapshot>> {
+    match read_complete(repository) {
+        Ok(backups) => Ok(backups.iter().map(|b| b.summarize(&repository.owner)).collect()),
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            check_may_be_missing(repository)?;
+            Ok(Vec::new())
         }
         Err(error) => Err(error),
     }
 }
 
-/// Returns an error that names a damaged snapshot file. A list without it could make a restore use
-/// older data than the user expects.
-fn name_damaged(files: &Files) -> Option<JobError> {
-    let id = damage::find_files(files, FileType::Snapshot).ok()?.pop()?;
-    Some(corrupt(format_args!(
-        "snapshots/{} is damaged: create a backup, or move that file out of the repository",
-        id.to_hex().as_str()
-    )))
-}
-
-/// Returns whether a command has written a dump for the snapshot.
-pub fn is_dump(snapshot: &SnapshotFile) -> bool {
-    snapshot.tags.contains(&format!("{CONSISTENCY_TAG}dump"))
-}
-
-/// Reads all snapshots, oldest first.
-pub fn read_all(files: &Files, handle: &Handle) -> Result<Vec<SnapshotFile>> {
-    let mut snapshots = files.backend.convert("read the snapshots", handle.get_all_snapshots())?;
-    order::sort(&mut snapshots);
-    Ok(snapshots)
-}
-
-/// Reads the snapshot whose ID starts with `prefix`, or the latest one for the cluster `own`.
-pub fn find(
-    files: &Files,
-    handle: &Handle,
-    prefix: Option<&str>,
-    own: &str,
-) -> Result<SnapshotFile> {
-    let Some(prefix) = prefix else { return latest(read_all(files, handle)?, own) };
-
-    let mut ids = files.backend.files(FileType::Snapshot)?;
-    ids.retain(|(id, _)| id.to_hex().starts_with(prefix));
-    match ids[..] {
-        [] => Err(JobError::new(ErrorKind::NotFound, format!("backup {prefix:?} not found"))),
-        [(id, _)] => {
-            let snapshot = handle.get_file::<SnapshotFile>(&id.into());
-            let snapshot = files.backend.convert("read the snapshot", snapshot)?;
-            Ok(SnapshotFile { id: id.into(), ..snapshot })
-        }
-        _ => Err(other(format_args!("backup ID {prefix:?} is ambiguous"))),
+/// Fails if the cluster expects the repository to exist.
+pub fn check_may_be_missing(repository: &Repository) -> Result<()> {
+    if repository.expected == Expected::Repository {
+        let message = "the repository with the earlier backups is missing from the target";
+        return Err(JobError::new(ErrorKind::NotFound, message));
     }
+    Ok(())
 }
 
-/// Returns the cluster's own latest snapshot. If it has none, the others must be of one cluster.
-fn latest(mut snapshots: Vec<SnapshotFile>, own: &str) -> Result<SnapshotFile> {
-    if let Some(snapshot) = owner::own_snapshots(&snapshots, own).pop() {
-        return Ok(snapshot);
+/// Returns the backup whose ID starts with `prefix`.
+pub fn find(repository: &Repository, prefix: &str) -> Result<StoredSnapshot> {
+    let mut backups = read_all(repository)?.backups;
+    backups.retain(|backup| backup.id.starts_with(prefix));
+    if backups.len() > 1 {
+        return Err(other(format_args!("backup ID {prefix:?} is ambiguous")));
+    }
+
+    let missing = || JobError::new(ErrorKind::NotFound, format!("backup {prefix:?} not found"));
+    backups.pop().ok_or_else(missing)
+}
+
+/// Returns the cluster's own latest backup. If it has none, the others must be of one cluster.
+pub fn latest(repository: &Repository) -> Result<StoredSnapshot> {
+    let own = &repository.owner;
+    let mut backups = read_complete(repository)?;
+    if let Some(backup) = owner::own_snapshots(&backups, own).pop() {
+        return Ok(backup);
     }
 
     let mut latest_by_owner = BTreeMap::new();
-    for snapshot in &snapshots {
-        let SnapshotFile { id, hostname, time, .. } = snapshot;
-        let text = format!("{id} of {:.0} on {hostname:?}", time.timestamp());
-        if let Some(owner) = owner::other(snapshot, own) {
+    for backup in &backups {
+        let StoredSnapshot { id, hostname, time, .. } = backup;
+        if let Some(owner) = owner::other(backup, own) {
+            let text = format!("{id:.SHORT_ID_LEN$} of {time:.0} on {hostname:?}");
             latest_by_owner.insert(owner, text);
         }
     }
@@ -97,36 +208,19 @@ fn latest(mut snapshots: Vec<SnapshotFile>, own: &str) -> Result<SnapshotFile> {
         )));
     }
 
-    let latest = snapshots.pop();
+    let latest = backups.pop();
     latest.ok_or_else(|| JobError::new(ErrorKind::NotFound, "the repository contains no backups"))
 }
 
 /// Fails if `latest` is older than the last backup that the cluster knows of, as after the target was
 /// reverted to an earlier state.
-pub fn check_not_reverted(repository: &Repository, latest: Option<&SnapshotFile>) -> Result<()> {
+pub fn check_not_reverted(repository: &Repository, latest: Option<&StoredSnapshot>) -> Result<()> {
     let Some(nanos) = repository.last_backup_at else { return Ok(()) };
     let expected = Timestamp::from_nanosecond(nanos.into()).map_err(other)?;
-    if latest.is_some_and(|latest| latest.time.timestamp() >= expected) {
+    if latest.is_some_and(|latest| latest.time >= expected) {
         return Ok(());
     }
 
     let message = format!("the backup of {expected:.0} is missing: check the target's storage");
     Err(JobError::new(ErrorKind::NotFound, message))
-}
-
-/// Converts a snapshot for the daemon of the cluster `own`.
-pub fn summarize(snapshot: &SnapshotFile, own: &str) -> Snapshot {
-    let summary = snapshot.summary.as_ref();
-    let consistency = snapshot.tags.iter().find_map(|tag| tag.strip_prefix(CONSISTENCY_TAG));
-    Snapshot {
-        id: snapshot.id.to_hex().as_str().to_owned(),
-        created_at: snapshot.time.timestamp().as_nanosecond().try_into().unwrap_or_default(),
-        size_bytes: summary.map_or(0, |summary| summary.total_bytes_processed),
-        added_bytes: summary.map_or(0, |summary| summary.data_added_packed),
-        hostname: snapshot.hostname.clone(),
-        consistency: consistency.unwrap_or_default().to_owned(),
-        other_owner: owner::other(snapshot, own).map(str::to_owned),
-        shrunk_from_bytes: shrink::shrunk_from(snapshot),
-        shrunk_dump: shrink::shrunk_dump(snapshot),
-    }
 }

@@ -2,7 +2,6 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -15,17 +14,12 @@ use super::source::{Item, Source, SourceFile};
 use crate::control::Control;
 use crate::job::Event;
 
-/// Interval at which the process checks whether the containers have been frozen.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
 /// Clones a tree once the daemon reports that it is not changing. The result is not synced, because
 /// that would keep the containers frozen.
 pub fn run(from: &Root, to: &Root, control: &Control) -> Result<()> {
     probe(to)?;
     control.emit(&Event::Converged);
-    while !control.should_finalize() {
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    control.wait_for_finalize();
 
     let mut source = Source::new(from, false)?;
     let mut destination = Destination::new(to, false)?;

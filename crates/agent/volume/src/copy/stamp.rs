@@ -23,7 +23,7 @@ use super::root::{DIRECTORY, Root};
 
 /// Minimum age of a change time. Exceeds the timestamp granularity and the duration of a write in
 /// progress.
-pub const SAFETY_WINDOW: Duration = Duration::from_secs(2);
+const SAFETY_WINDOW: Duration = Duration::from_secs(2);
 /// Minimum time between syncs, which affect all users of the filesystem.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -118,7 +118,7 @@ fn sync_on_request(dir: &OwnedFd, requests: &Receiver<()>, synced_before: &Atomi
 }
 
 /// Returns the start of the safety window in seconds since the Unix epoch.
-fn window_start() -> i64 {
+pub fn window_start() -> i64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     now.saturating_sub(SAFETY_WINDOW).as_secs().cast_signed()
 }

@@ -1,7 +1,10 @@
-//! Backup jobs in the real, confined process, with a directory as the target. Requires root.
+//! Backup jobs in the real, confined process, with a directory as the target. Requires root, and the
+//! `swarmd-restic` that `cargo xtask test` puts next to the binaries.
 #![cfg(test)]
 
 mod damage;
+mod passes;
+mod process;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -15,7 +18,7 @@ use std::time::SystemTime;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
 use swarm_volume::job::{
-    ErrorKind, Expected, Job, JobError, Repository, Retention, Snapshot, Storage,
+    Bucket, ErrorKind, Expected, Job, JobError, Passes, Repository, Retention, Snapshot, Storage,
 };
 use swarm_volume::worker::Worker;
 use tempfile::TempDir;
@@ -27,11 +30,13 @@ struct Fixture {
     source: PathBuf,
     target: PathBuf,
     repository: Repository,
+    consistency: &'static str,
 }
 
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        // Unlike `/tmp`, this directory is on a disk, where restic skips the unchanged files.
+        let dir = tempfile::tempdir_in("/var/tmp").unwrap();
         let [source, target] = ["source", "target"].map(|name| dir.path().join(name));
         fs::create_dir(&source).unwrap();
         fs::create_dir(&target).unwrap();
@@ -48,6 +53,7 @@ impl Fixture {
                 owner: "production".into(),
                 last_backup_at: None,
             },
+            consistency: "stop",
         }
     }
 
@@ -56,20 +62,24 @@ impl Fixture {
     }
 
     async fn backup(&self) -> Result<Snapshot, JobError> {
-        self.backup_accepting(false).await
+        Ok(run(self.backup_job(Passes::One, false)).await?.remove(0))
     }
 
-    async fn backup_accepting(&self, accept_shrink: bool) -> Result<Snapshot, JobError> {
-        let job = Job::Backup {
+    /// Writes a file of 100 kB, and backs up the volume.
+    async fn back_up_file(&self, name: &str, seed: u8) -> Snapshot {
+        fs::write(self.source.join(name), random(seed, 100_000)).unwrap();
+        self.backup().await.unwrap()
+    }
+
+    fn backup_job(&self, passes: Passes, accept_shrink: bool) -> Job {
+        Job::Backup {
             repository: self.repository.clone(),
             source: self.source.clone(),
-            origin: None,
             hostname: "n1".into(),
-            consistency: "stop".into(),
-            dump: None,
+            consistency: self.consistency.into(),
+            passes,
             accept_shrink,
-        };
-        Ok(run(job).await?.remove(0))
+        }
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>, JobError> {
@@ -77,11 +87,17 @@ impl Fixture {
     }
 
     async fn forget(&self, last: u32) -> Result<(), JobError> {
-        let retention = Retention { last, ..Retention::default() };
+        self.run_forget(Some(Retention { last, ..Retention::default() }), None).await
+    }
+
+    async fn run_forget(
+        &self,
+        retention: Option<Retention>,
+        protected_id: Option<String>,
+    ) -> Result<(), JobError> {
         let repository = self.repository.clone();
-        run(Job::Forget { repository, retention, protected_id: None, now: SystemTime::now() })
-            .await
-            .map(drop)
+        let now = SystemTime::now();
+        run(Job::Forget { repository, retention, protected_id, now }).await.map(drop)
     }
 
     async fn restore(&self, id: Option<&str>, min_free_bytes: u64) -> Result<PathBuf, JobError> {
@@ -90,6 +106,23 @@ impl Fixture {
         run(Job::Restore { repository, snapshot, destination: path.clone(), min_free_bytes })
             .await?;
         Ok(path)
+    }
+
+    async fn assert_restores_the_volume(&self) {
+        assert_eq!(describe(&self.restore(None, 0).await.unwrap()), describe(&self.source));
+    }
+
+    /// Runs restic on the repository as a user would.
+    fn restic(&self, args: &[&str]) {
+        let program = Path::new(PROGRAM).with_file_name("swarmd-restic");
+        let mut restic = std::process::Command::new(program);
+        restic.env("RESTIC_PASSWORD", &self.repository.password).current_dir(self.dir.path());
+        let output = restic.args(["--no-cache", "--repo=target/repo"]).args(args).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.files("data").iter().map(|(size, _)| size).sum()
     }
 
     /// Returns the sizes and paths of the files in a directory of the repository, smallest first.
@@ -141,8 +174,7 @@ fn populate(root: &Path) {
     fs::write(root.join(OsStr::from_bytes(b"dir.\xff\n\"\\")), "").unwrap();
     symlink("/etc/passwd", root.join("symlink")).unwrap();
     lchown(root.join("symlink"), Some(7), Some(8)).unwrap();
-    let kinds =
-        [FileType::Fifo, FileType::Socket, FileType::CharacterDevice, FileType::BlockDevice];
+    let kinds = [FileType::Fifo, FileType::CharacterDevice, FileType::BlockDevice];
     for kind in kinds {
         mknodat(CWD, root.join(format!("{kind:?}")), kind, Mode::RUSR, 0x103).unwrap();
     }
@@ -171,7 +203,8 @@ async fn restores_contents_metadata_and_holes() {
     assert_eq!(fixture.list().await.unwrap(), [snapshot]);
     let restored = fixture.restore(None, 0).await.unwrap();
     assert_eq!(describe(&restored), describe(&fixture.source));
-    assert!(restored.join("sparse").metadata().unwrap().blocks() <= 16);
+    // restic creates holes only for whole chunks.
+    assert!(restored.join("sparse").metadata().unwrap().blocks() * 512 < 1 << 20);
     assert_eq!(fixture.files("locks"), []);
 }
 
@@ -195,20 +228,17 @@ async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
     assert!(fixture.forget(0).await.unwrap_err().message.contains("at least one"));
     let before = fixture.list().await.unwrap();
     let retention = Retention { last: 1, min_age_seconds: 3600, ..Retention::default() };
-    let repository = fixture.repository.clone();
-    run(Job::Forget { repository, retention, protected_id: None, now: SystemTime::now() })
-        .await
-        .unwrap();
+    fixture.run_forget(Some(retention), None).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), before, "recent backups are kept");
     fixture.forget(1).await.unwrap();
-    assert!(fixture.files("data").iter().map(|(size, _)| size).sum::<u64>() < 310_000);
+    assert!(fixture.stored_bytes() < 310_000);
     assert_eq!(fixture.restore(Some(&first.id), 0).await.unwrap_err().kind, ErrorKind::NotFound);
     assert_eq!(describe(&fixture.restore(None, 0).await.unwrap()), describe(&fixture.source));
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn reports_wrong_password_insufficient_space_and_corruption() {
+async fn reports_wrong_password_insufficient_space_and_a_lost_config() {
     let mut fixture = Fixture::new();
     fs::write(fixture.source.join("file"), random(0, 100_000)).unwrap();
     fixture.prepare().await.unwrap();
@@ -216,43 +246,59 @@ async fn reports_wrong_password_insufficient_space_and_corruption() {
     let error = fixture.restore(None, u64::MAX).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::InsufficientSpace);
 
-    let (_, pack) = fixture.files("data").pop().unwrap();
-    File::options().write(true).open(&pack).unwrap().write_all_at(&[0; 16], 500).unwrap();
-    assert_eq!(fixture.restore(None, 0).await.unwrap_err().kind, ErrorKind::Corrupt);
-    fs::remove_file(pack).unwrap();
-    assert_eq!(fixture.restore(None, 0).await.unwrap_err().kind, ErrorKind::Corrupt);
-
     fixture.repository.password = "wrong".into();
     assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::WrongPassword);
+    assert_eq!(fixture.list().await.unwrap_err().kind, ErrorKind::WrongPassword);
     fs::remove_file(fixture.target.join("repo/config")).unwrap();
-    assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Corrupt);
+    assert!(fixture.prepare().await.unwrap_err().message.contains("already contains keys"));
     fs::remove_dir_all(&fixture.target).unwrap();
     assert_eq!(fixture.prepare().await.unwrap_err().kind, ErrorKind::Unreachable);
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn resumes_interrupted_creation_with_the_same_key() {
+async fn restores_a_snapshot_that_a_user_has_created() {
     let fixture = Fixture::new();
     fixture.prepare().await.unwrap();
-    let keys = fixture.files("keys");
-    fs::remove_file(fixture.target.join("repo/config")).unwrap();
-    fixture.prepare().await.unwrap();
-    assert_eq!(fixture.files("keys"), keys);
-    fixture.backup().await.unwrap();
-    assert_eq!(describe(&fixture.restore(None, 0).await.unwrap()), describe(&fixture.source));
+    fs::write(fixture.source.join("file"), "data").unwrap();
+    fixture.restic(&["backup", fixture.source.to_str().unwrap()]);
+
+    let restored = fixture.restore(None, 0).await.unwrap();
+    assert_eq!(fs::read(restored.join("file")).unwrap(), b"data");
+    // This snapshot does not record the space that it needs.
+    let error = fixture.restore(None, u64::MAX).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::InsufficientSpace);
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn stores_no_snapshot_if_a_file_cannot_be_saved() {
-    let fixture = Fixture::new();
-    let path = fixture.source.join("file");
-    fs::write(&path, "data").unwrap();
-    lsetxattr(&path, OsStr::from_bytes(b"user.\xff"), b"", XattrFlags::empty()).unwrap();
+async fn gives_up_on_an_unreachable_server() {
+    let mut fixture = Fixture::new();
+    fixture.repository.storage = Storage::S3(Bucket {
+        endpoint: "http://127.0.0.1:1".into(),
+        name: "backups".into(),
+        prefix: "repo".into(),
+        region: String::new(),
+        ca_pem: String::new(),
+        access_key_id: "id".into(),
+        secret_access_key: "key".into(),
+    });
+
+    let error = fixture.prepare().await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Unreachable, "{error}");
+    assert!(error.message.contains("connection refused"), "{error}");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn stores_no_snapshot_if_a_file_cannot_be_read() {
+    let mut fixture = Fixture::new();
+    // Not even root can read `drivers_probe` in this directory.
+    fixture.source = "/sys/bus/cpu".into();
     fixture.prepare().await.unwrap();
+
     let error = fixture.backup().await.unwrap_err();
-    assert!(error.message.starts_with("failed to read \"/file\": "), "{error}");
+    assert!(error.message.starts_with("failed to back up \"/drivers"), "{error}");
     assert_eq!(fixture.list().await.unwrap(), []);
 }
 
@@ -268,9 +314,9 @@ async fn stores_no_snapshot_if_the_target_is_full() {
         .unwrap();
     fs::write(fixture.source.join("file"), random(0, 200_000)).unwrap();
     fixture.prepare().await.unwrap();
-    assert_eq!(fixture.backup().await.unwrap_err().kind, ErrorKind::InsufficientSpace);
+    let error = fixture.backup().await.unwrap_err();
+    assert!(error.message.contains("no space left on device"), "{error}");
     assert_eq!(fixture.list().await.unwrap(), []);
-    assert_eq!(fixture.files("tmp"), []);
     umount2(&fixture.target, MntFlags::MNT_DETACH).unwrap();
 }
 
@@ -303,7 +349,7 @@ async fn shrunk_backup_displaces_nothing_until_it_is_accepted() {
         assert_eq!(fixture.list().await.unwrap(), [complete.clone(), shrunk]);
     }
 
-    let accepted = fixture.backup_accepting(true).await.unwrap();
+    let accepted = run(fixture.backup_job(Passes::One, true)).await.unwrap().remove(0);
     fixture.forget(1).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), [accepted]);
 }

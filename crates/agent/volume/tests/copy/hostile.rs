@@ -154,7 +154,11 @@ async fn processes_see_only_their_directory() {
     let _leaked = rustix::io::dup(fs::File::open("/dev/full").unwrap()).unwrap();
     let mut transfer = Transfer::start(&trees.source, &trees.destination).await;
     transfer.converge().await;
-    let children = fs::read_to_string("/proc/thread-self/children").unwrap();
+    // The threads that started the processes have exited, so any thread can have inherited them.
+    let mut children = String::new();
+    for thread in fs::read_dir("/proc/self/task").unwrap() {
+        children += &fs::read_to_string(thread.unwrap().path().join("children")).unwrap();
+    }
     let mut mounts = Vec::new();
     for pid in children.split_whitespace() {
         let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap();

@@ -19,7 +19,7 @@ pub struct BackupFlags {
     /// the command in the volume's backup policy)
     #[arg(long, value_name = "COMMAND")]
     before: Option<String>,
-    /// Count the backup as regular even if it or its dump is less than half the size of the previous one
+    /// Count the backup as regular even if it is less than half the size of the previous one
     #[arg(long)]
     accept_shrink: bool,
     /// Create the repository even though the earlier backups are missing from the target
@@ -57,7 +57,7 @@ fn describe(Outcome { backup, volumes, .. }: &Outcome) -> String {
         format!("created backup {id} (size: {size}, added: {added}, consistency: {consistency})");
     if backup.consistency() == swarm_api::BackupConsistency::Dump {
         text += &format!(
-            "\nThe dump command exited with 0 and wrote data. Only 'swarmctl volume verify {}' \
+            "\nThe dump command exited with 0. Only 'swarmctl volume verify {}' \
              with a restore command shows that the dump can be loaded.",
             volumes.join(" ")
         );

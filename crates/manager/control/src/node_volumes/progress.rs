@@ -84,7 +84,7 @@ pub(super) fn amend_backup(
     match reported.stage() {
         VolumeStage::Working | VolumeStage::AwaitingStop => return None,
         VolumeStage::Finished => operation.progress.get_or_insert_default().error = error,
-        // The schedule retries a failed backup, which repairs the repository.
+        // The schedule retries a failed backup.
         VolumeStage::Failed => {
             operation.set_phase(VolumePhase::Failed);
             operation.error.clone_from(&error);

@@ -71,7 +71,7 @@ pub fn of_verifications(volume: &Volume, now: UnixTime) -> Health {
     Health::new(status.verified_at, &status.verify_error, status.next_verify_at, now)
 }
 
-/// Returns the warnings of the last backup: it has repaired the repository, or has failed to delete
+/// Returns the warnings of the last backup: an earlier backup is missing, or it has failed to delete
 /// old backups or its lock.
 pub fn retention_error(volume: &Volume) -> Option<String> {
     let last_backup = volume.history.iter().rfind(|operation| {

@@ -2,14 +2,14 @@
 
 use swarm_api::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
 use swarm_api::time::UnixTime;
-use swarm_api::{Backup, ShrunkDump, name};
+use swarm_api::{Backup, name};
 
 /// Upper bound for reported sizes in bytes. It exceeds any real volume and keeps sums from
 /// overflowing.
 pub const MAX_SIZE_BYTES: u64 = 1 << 50;
 /// Length of a backup ID, in hexadecimal digits.
 const BACKUP_ID_LEN: usize = 64;
-/// Maximum length of the owner of a backup, and of the path of its dump, in bytes.
+/// Maximum length of the owner of a backup, in bytes.
 const MAX_TEXT_LEN: usize = 128;
 
 /// Truncates and escapes an error message from a node.
@@ -43,15 +43,10 @@ pub fn sanitize_backup(backup: &Backup, latest: UnixTime) -> Option<Backup> {
         size_bytes: backup.size_bytes.min(MAX_SIZE_BYTES),
         added_bytes: backup.added_bytes.min(MAX_SIZE_BYTES),
         shrunk_from_bytes: backup.shrunk_from_bytes.min(MAX_SIZE_BYTES),
-        shrunk_dump: backup.shrunk_dump.as_ref().map(sanitize_dump),
         other_owner: sanitize_text(&backup.other_owner),
         consistency: backup.consistency().into(),
         hostname,
     })
-}
-
-fn sanitize_dump(dump: &ShrunkDump) -> ShrunkDump {
-    ShrunkDump { path: sanitize_text(&dump.path), size_bytes: dump.size_bytes.min(MAX_SIZE_BYTES) }
 }
 
 fn sanitize_text(text: &str) -> String {
