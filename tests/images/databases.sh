@@ -32,8 +32,8 @@ cp -RL "/usr/share/postgresql/${postgres##*/}" "$root/usr/share/postgresql/"
 
 # The tool lacks the libraries that every Debian system has.
 libraries=$(find "$tool" -name 'lib*.so.*' -printf '%h\n' | sort -u | tr '\n' ':')
-for binary in sbin/mariadbd bin/mariadb bin/mariadb-backup bin/my_print_defaults bin/redis-cli \
-    bin/redis-server bin/sqlite3; do
+for binary in sbin/mariadbd bin/mariadb bin/mariadb-backup bin/mbstream bin/my_print_defaults \
+    bin/redis-cli bin/redis-server bin/sqlite3; do
     install -D -m 0755 "$tool/usr/$binary" "$root/usr/$binary"
     LD_LIBRARY_PATH=$libraries ldd "$tool/usr/$binary" >"$work/libraries"
     if grep 'not found' "$work/libraries" >&2; then exit 1; fi

@@ -27,6 +27,12 @@ pub fn databases() -> PathBuf {
     build_archive("databases", "tests/images/databases.sh")
 }
 
+/// Returns the path of the archive of `mongodb:test`, and builds it if necessary.
+pub fn mongodb() -> PathBuf {
+    crate::find_tool("mongodb/bin/mongod");
+    build_archive("mongodb", "tests/images/mongodb.sh")
+}
+
 /// Returns the path of the archive of `etcd:test`, and builds it if necessary.
 pub fn etcd() -> PathBuf {
     crate::find_tool("etcd/usr/bin/etcd");

@@ -1,12 +1,15 @@
-//! The database recipes of the backup guide. Their commands are read from its table, and run while
-//! a client writes.
+//! The database recipes of the backup guide. Their commands are read from the guide, and run while a
+//! client writes.
+//!
+//! The containers imitate the official images: the volume is the database's own directory, commands
+//! run as root, and the entrypoint gives the files to an unprivileged user who runs the server.
 
 mod etcd;
 
 use std::time::Duration;
 
 use serde_json::json;
-use support::{Cluster, databases, eventually_within, workspace};
+use support::{Cluster, databases, eventually_within, mongodb, workspace};
 use tempfile::TempDir;
 
 use super::exec;
@@ -16,11 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// Number of records that are written before the backup.
 const MIN_RECORDS: u64 = 20;
 
-/// Shell commands that use a database, which stores a list of numbers. `LOCATION` stands for the
-/// data location in the guide.
+/// Shell commands that use a database, which stores a list of numbers.
 struct Database {
-    /// First cell of the row in the guide.
+    /// Heading of the recipe in the guide.
     name: &'static str,
+    image: &'static str,
+    /// Where the official image has its volume.
+    path: &'static str,
     /// Creates the list unless it exists, and runs the server.
     start: &'static str,
     /// Appends `$i`.
@@ -29,119 +34,119 @@ struct Database {
     list: &'static str,
 }
 
-const DATABASES: [Database; 4] = [
+const DATABASES: [Database; 5] = [
     Database {
         name: "PostgreSQL",
-        start: "export LOCATION; if [ ! -e $PGDATA ]; then initdb -A trust --no-sync; \
+        image: "databases:test",
+        path: "/var/lib/postgresql/data",
+        start: "chmod 700 $PGDATA; if [ ! -e $PGDATA/PG_VERSION ]; then initdb -A trust --no-sync; \
             echo 'CREATE TABLE t (i int PRIMARY KEY)' | postgres --single postgres; fi; \
             exec postgres",
-        append: "psql -qc \"INSERT INTO t VALUES ($i)\"",
-        list: "psql -Atc 'SELECT i FROM t ORDER BY i'",
+        append: "psql -U postgres -qc \"INSERT INTO t VALUES ($i)\"",
+        list: "psql -U postgres -Atc 'SELECT i FROM t ORDER BY i'",
     },
     Database {
         name: "MariaDB",
-        start: "if [ ! -e /data/db ]; then mariadb-install-db LOCATION --force \
-            --auth-root-authentication-method=normal; fi; \
-            echo 'CREATE TABLE IF NOT EXISTS test.t (i int PRIMARY KEY);' > /tmp/init.sql; \
-            exec mariadbd LOCATION --init-file=/tmp/init.sql",
-        append: "mariadb -u root -e \"INSERT INTO test.t VALUES ($i)\"",
-        list: "mariadb -u root -Ne 'SELECT i FROM test.t ORDER BY i'",
+        image: "databases:test",
+        path: "/var/lib/mysql",
+        start: "if [ ! -e /var/lib/mysql/mysql ]; then mariadb-install-db --force \
+            --datadir=/var/lib/mysql --auth-root-authentication-method=normal; fi; \
+            echo \"ALTER USER root@localhost IDENTIFIED BY 'secret';\" > /tmp/init.sql; \
+            echo 'CREATE TABLE IF NOT EXISTS test.t (i int PRIMARY KEY);' >> /tmp/init.sql; \
+            exec mariadbd --datadir=/var/lib/mysql --init-file=/tmp/init.sql",
+        append: "mariadb -u root -psecret -e \"INSERT INTO test.t VALUES ($i)\"",
+        list: "mariadb -u root -psecret -Ne 'SELECT i FROM test.t ORDER BY i'",
     },
     Database {
-        name: "Redis 7",
-        start: "exec redis-server LOCATION --appendonly yes",
+        name: "MongoDB",
+        image: "mongodb:test",
+        path: "/data/db",
+        start: "exec mongod --quiet",
+        append: "echo \"{\\\"_id\\\": $i}\" | mongoimport --quiet -d test -c t",
+        list: "mongoexport --quiet -d test -c t --type csv --noHeaderLine -f _id --sort '{_id: 1}'",
+    },
+    Database {
+        name: "Redis",
+        image: "databases:test",
+        path: "/data",
+        start: "exec redis-server --dir /data --appendonly yes",
         append: "redis-cli -e RPUSH t $i",
         list: "redis-cli -e LRANGE t 0 -1",
     },
     Database {
         name: "SQLite",
+        image: "databases:test",
+        path: "/data",
         // An open connection keeps the write-ahead log in use, as an application would.
-        start: "sqlite3 LOCATION 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS t (i int)'; \
-            (echo 'SELECT count(*) FROM t;'; sleep 1000) | sqlite3 LOCATION",
-        append: "sqlite3 -cmd '.timeout 10000' LOCATION \"INSERT INTO t VALUES ($i)\"",
-        list: "sqlite3 -cmd '.timeout 10000' LOCATION 'SELECT i FROM t ORDER BY i'",
+        start: "sqlite3 /data/app.db 'PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS t (i int)'; \
+            (echo 'SELECT count(*) FROM t;'; sleep 1000) | sqlite3 /data/app.db",
+        append: "sqlite3 -cmd '.timeout 10000' /data/app.db \"INSERT INTO t VALUES ($i)\"",
+        list: "test -s /data/app.db && \
+            sqlite3 -cmd '.timeout 10000' /data/app.db 'SELECT i FROM t ORDER BY i'",
     },
 ];
 
-/// A row of the guide's table.
-struct Recipe {
-    name: String,
-    location: String,
-    before: String,
-    restore: String,
-}
-
 #[test]
-#[ignore = "needs root, databases, postgresql"]
+#[ignore = "needs root, databases, mongodb, postgresql"]
 fn documented_recipes_restore_a_consistent_database() {
-    let recipes = read_recipes();
-    let names: Vec<&str> = recipes.iter().map(|recipe| recipe.name.as_str()).collect();
-    assert_eq!(names, DATABASES.map(|database| database.name));
-
     let cluster = Cluster::new(1, 0);
     let target = TempDir::new_in("/var/tmp").unwrap();
     let url = target.path().display().to_string();
-    cluster.ctl("m1", &["image", "load", "-q", "-i", &databases().display().to_string()]).ok();
+    for archive in [databases(), mongodb()] {
+        cluster.ctl("m1", &["image", "load", "-q", "-i", &archive.display().to_string()]).ok();
+    }
     cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &url]).ok();
 
-    for (index, (database, recipe)) in DATABASES.iter().zip(&recipes).enumerate() {
+    for (index, database) in DATABASES.iter().enumerate() {
         let stack = format!("db{index}");
-        deploy(&cluster, &stack, database, recipe);
-        back_up_and_restore(&cluster, &stack, database, recipe);
+        deploy(&cluster, &stack, database);
+        back_up_and_restore(&cluster, &stack, database);
         cluster.ctl("m1", &["stack", "rm", &stack]).ok();
     }
 }
 
-fn read_recipes() -> Vec<Recipe> {
+/// Returns the YAML block below the heading `name` in the guide. It has keys of `x-backup`.
+fn read_recipe(name: &str) -> String {
     let guide = std::fs::read_to_string(workspace().join("docs/how-to/backups.md")).unwrap();
-    let table = guide.lines().skip_while(|line| !line.starts_with("| Database |"));
-
-    let mut recipes = Vec::new();
-    for row in table.skip(2).take_while(|line| line.starts_with('|')) {
-        let cells = row.trim_matches('|').split(" | ");
-        let cells: Vec<String> = cells.map(|cell| cell.trim().trim_matches('`').into()).collect();
-        let [name, location, before, restore] = <[String; 4]>::try_from(cells).unwrap();
-        recipes.push(Recipe { name, location, before, restore });
-    }
-    recipes
+    let (_, section) = guide.split_once(&format!("\n### {name}\n")).unwrap();
+    let (_, block) = section.split_once("```yaml\n").unwrap();
+    block.split_once("```").unwrap().0.to_owned()
 }
 
 /// Deploys the database. While `/tmp/write` exists in its container, a client appends 1, 2, 3 and
 /// so on.
-fn deploy(cluster: &Cluster, stack: &str, database: &Database, recipe: &Recipe) {
-    let Database { start, append, list, .. } = database;
-    let client = format!(
-        "i=1; while :; do test -e /tmp/write && {append} > /dev/null && i=$((i+1)); \
-         usleep 20000; done"
+fn deploy(cluster: &Cluster, stack: &str, database: &Database) {
+    let Database { name, image, path, start, append, list } = database;
+    let entrypoint = format!(
+        "(i=1; while :; do test -e /tmp/write && {append} > /dev/null && i=$((i+1)); \
+         usleep 20000; done) & chown -R 999:999 {path}; \
+         exec start-stop-daemon -S -c 999:999 -p /none -x /bin/sh -- -c \"$START\""
     );
-    let expand = |line: &str| line.replace("LOCATION", &recipe.location).replace('$', "$$");
+    let escape = |line: &str| line.replace('$', "$$");
 
-    let file = json!({
-        "services": {"db": {
-            "image": "databases:test",
-            "command": ["sh", "-c", expand(&format!("({client}) & {start}"))],
-            "init": true,
-            "stop_signal": "KILL",
-            "volumes": ["data:/data"],
-            "healthcheck": {"test": expand(list), "interval": "1s", "start_period": "3m"},
-        }},
-        "volumes": {"data": {"x-backup": {
-            "target": "disk",
-            "before": recipe.before,
-            "restore": recipe.restore,
-            "healthcheck": true,
-        }}},
-    });
+    let services = json!({"db": {
+        "image": image,
+        "user": "root",
+        "command": ["sh", "-c", escape(&entrypoint)],
+        "environment": {"START": escape(start), "PGDATA": path, "MARIADB_ROOT_PASSWORD": "secret"},
+        "init": true,
+        "stop_signal": "KILL",
+        "volumes": [format!("data:{path}")],
+        "healthcheck": {"test": escape(list), "interval": "1s", "start_period": "3m"},
+    }});
+    let policy = format!("target: disk\nhealthcheck: true\n{}", read_recipe(name));
+    let policy = policy.replace('\n', "\n      ");
+    let file = format!("services: {services}\nvolumes:\n  data:\n    x-backup:\n      {policy}");
+
     let path = cluster.lab().dir().join("stack.yaml");
-    std::fs::write(&path, file.to_string()).unwrap();
+    std::fs::write(&path, file).unwrap();
     cluster.ctl("m1", &["stack", "deploy", "-q", "-c", &path.display().to_string(), stack]).ok();
 }
 
-fn back_up_and_restore(cluster: &Cluster, stack: &str, database: &Database, recipe: &Recipe) {
+fn back_up_and_restore(cluster: &Cluster, stack: &str, database: &Database) {
     let service = format!("{stack}_db");
     let volume = format!("{stack}_data");
-    let list = database.list.replace("LOCATION", &recipe.location);
-    let wait_for_records = |minimum| count_records(cluster, &service, &list, minimum);
+    let wait_for_records = |minimum| count_records(cluster, &service, database.list, minimum);
 
     wait_for_records(0);
     exec(cluster, &service, "touch /tmp/write");

@@ -48,7 +48,14 @@ impl TargetFlag {
 pub enum VolumeCommand {
     /// Give up the data of a volume, so that its tasks start with an empty one
     Abandon(abandon::AbandonFlags),
-    /// Back up a volume
+    /// Back up a volume, which briefly stops its tasks unless it has a dump command
+    ///
+    /// With a dump command (--before, or x-backup.before in the Compose file), the tasks keep
+    /// running.
+    ///
+    /// Otherwise, the files are uploaded while the tasks run. The tasks are then stopped for a final
+    /// pass, which reads only the files that have changed in the meantime. On XFS and Btrfs, the
+    /// tasks are not stopped, but paused while the files are cloned.
     Backup(backup::BackupFlags),
     /// List the backups of a volume
     Backups(backups::BackupsFlags),

@@ -79,6 +79,13 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
                  x-backup, so use swarm.backup.* volume labels with it"
             ));
         }
+        if has_interrupting_backups(mount) && !old_mount.is_some_and(has_interrupting_backups) {
+            warnings.push(format!(
+                "each scheduled backup of volume {name} briefly stops service {} (on XFS and Btrfs, \
+                 it pauses the service): to avoid that, set a dump command in x-backup.before",
+                service.name()
+            ));
+        }
     }
 
     let old_stateful = old.map(stateful_names).unwrap_or_default();
@@ -283,6 +290,12 @@ fn stateful_names(service: &Service) -> Vec<String> {
 
 fn has_backup_schedule(mount: &Mount) -> bool {
     matches!(policy::backup(&mount.volume_labels), Ok(Some(policy)) if policy.schedule.is_some())
+}
+
+/// Returns whether the mount schedules backups that have no dump command.
+fn has_interrupting_backups(mount: &Mount) -> bool {
+    let Ok(Some(policy)) = policy::backup(&mount.volume_labels) else { return false };
+    policy.schedule.is_some() && policy.before.is_empty()
 }
 
 /// Warns about an unmanaged volume that exists only on nodes that the service's constraints

@@ -186,6 +186,21 @@ async fn warns_about_changes_that_separate_tasks_from_their_data() {
 }
 
 #[tokio::test]
+async fn warns_that_scheduled_backups_without_a_dump_stop_the_service() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let manual = "src=data,volume-label=swarm.backup.target=nas";
+    let scheduled = format!("{manual},volume-label=swarm.backup.schedule=0 3 * * *");
+    let dumped = format!("{scheduled},volume-label=swarm.backup.before=true");
+
+    for (mount, is_expected) in [(manual, false), (&scheduled, true), (&dumped, false)] {
+        let new = Service { spec: Some(with_mounts("db", 1, &[mount])), ..Service::default() };
+        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
+        assert_eq!(warnings.concat().contains("briefly stops service db"), is_expected, "{mount}");
+    }
+}
+
+#[tokio::test]
 async fn warns_if_tasks_return_to_the_managed_copy() {
     let context = cluster().await;
     add_volume(&context, "data").await;

@@ -492,6 +492,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
                 volume.retire_current_copy(pass.now);
             } else {
                 volume.retire_all_copies(pass.now);
+                record_loaded_dump(pass, volume, &operation);
             }
             set_owner(pass, volume, operation.node_id());
             volume.generation = operation.generation;
@@ -510,18 +511,23 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             let status = volume.backup.get_or_insert_default();
             status.verified_at = Some(pass.now.into());
             status.verify_error.clear();
-
-            // Retention applies only to the policy's target, whose backup must stay protected.
-            if uses_declared_target(pass, volume.name(), &operation)
-                && let Some(backup) = loaded_dump(&operation)
-            {
-                volume.loaded_backup_id.clone_from(&backup.id);
-            }
+            record_loaded_dump(pass, volume, &operation);
         }
     }
 
     let no_error = "";
     volume.end_operation(VolumePhase::Succeeded, no_error, pass.now);
+}
+
+/// Protects the backup of a successful verification or restore from retention, if its dump was loaded.
+fn record_loaded_dump(pass: &Pass<'_>, volume: &mut Volume, operation: &VolumeOperation) {
+    // Retention applies only to the volume's own backups in the policy's target.
+    if operation.source_volume == volume.name()
+        && uses_declared_target(pass, volume.name(), operation)
+        && let Some(backup) = loaded_dump(operation)
+    {
+        volume.loaded_backup_id.clone_from(&backup.id);
+    }
 }
 
 /// Returns whether the operation uses the target in the backup policy of the volume `name`.
@@ -537,12 +543,12 @@ fn uses_declared_target(pass: &Pass<'_>, name: &str, operation: &VolumeOperation
     })
 }
 
-/// Returns the backup of a successful verification, if it is a dump and was loaded. A shrunk one can
+/// Returns the backup of a successful operation, if it is a dump and was loaded. A shrunk one can
 /// often be loaded too, but must not take the protection from the last complete one.
-fn loaded_dump(verification: &VolumeOperation) -> Option<&Backup> {
-    let backup = verification.progress.as_ref()?.backup.as_ref()?;
+fn loaded_dump(operation: &VolumeOperation) -> Option<&Backup> {
+    let backup = operation.progress.as_ref()?.backup.as_ref()?;
     let is_dump = backup.consistency() == BackupConsistency::Dump;
-    let is_loaded = is_dump && !verification.restore_command.is_empty();
+    let is_loaded = is_dump && !operation.restore_command.is_empty();
     if is_loaded && backup.shrunk_from_bytes == 0 { Some(backup) } else { None }
 }
 

@@ -120,8 +120,7 @@ pub fn create_button(summary: &VolumeSummary, targets: &[BackupTarget]) -> Marku
     let url = "/backups/create".to_owned();
     FormButton { verb: "Back up now", title: &title, url, class: "" }.render(&html! {
         p {
-            "The volume's tasks are stopped during the backup, unless the volume has a dump \
-             command or its filesystem supports reflinks."
+            "The volume's tasks are briefly stopped or paused, unless the volume has a dump command."
         }
         input type="hidden" name="volume" value=(summary.name);
         (field("Target", "", &select))
