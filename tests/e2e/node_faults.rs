@@ -143,15 +143,29 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
         });
     }
     cluster.lab_command("fault", &["revert-disk", "w1"]).ok();
-    wait_for_output(&cluster, "m1", "swarmctl doctor", "reverted to an older disk");
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "'swarmctl volume promote --node w1'");
     cluster.wait_running("m1", "db", 0);
 
-    let copies = cluster.ctl("m1", &["volume", "copies", "-q", "data"]).ok();
-    let reverted = copies.lines().next().expect("the volume should have a copy");
-    cluster.ctl("m1", &["volume", "promote", "--yes", "data", reverted]).ok();
+    cluster.ctl("m1", &["volume", "promote", "--yes", "--node", "w1"]).ok();
     cluster.wait_running("m1", "db", 1);
 
+    rejoined_node_keeps_its_volume(&cluster);
     removed_volume_survives_a_start_with_a_wrong_clock(&cluster);
+}
+
+fn rejoined_node_keeps_its_volume(cluster: &Cluster) {
+    cluster.ctl("m1", &["exec", "db.1", "sh", "-c", "echo before-leave > /data/file"]).ok();
+    let old_id = cluster.ctl("m1", &["node", "inspect", "--format", "{{.ID}}", "w1"]).ok();
+
+    cluster.ctl("w1", &["leave"]).ok();
+    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    cluster.ctl("w1", &["join", "--token", &token, &cluster.address("m1")]).ok();
+
+    let remedy =
+        format!("to keep its volumes, remove its old entry with 'swarmctl node rm {old_id}'");
+    wait_for_output(cluster, "m1", "swarmctl doctor", &remedy);
+    cluster.ctl("m1", &["node", "rm", &old_id]).ok();
+    wait_for_output(cluster, "m1", "swarmctl exec db.1 cat /data/file", "before-leave");
 }
 
 fn removed_volume_survives_a_start_with_a_wrong_clock(cluster: &Cluster) {

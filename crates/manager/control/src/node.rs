@@ -19,6 +19,7 @@ use swarm_api::volume::UNCONFIRMED_RECOVERY_LABEL;
 use swarm_identity::ca::revoke_certificate;
 use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
+use swarm_orchestrator::volume::{rejoin_remedy, returned_node};
 use swarm_raft_store::{MemberState, Transaction, View};
 use swarm_rpc::prelude::*;
 use tokio::time::{sleep, timeout};
@@ -168,7 +169,8 @@ fn check_not_last_manager(view: &View, id: &Id<Node>) -> Result<(), ApiError> {
 }
 
 /// Removes a worker, revokes its certificate and orphans its tasks. Unless the request is forced,
-/// the node must not be ready, have the current copy of a volume, or be awaited by one.
+/// the node must not be ready, have the current copy of a volume, or be awaited by one. If its host
+/// has joined again, the new node receives its volumes.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveNodeRequest,
@@ -187,6 +189,7 @@ pub async fn remove(
         .write_idempotent(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
             check_not_manager(&node, &members)?;
+            transfer_volumes(tx, &node)?;
             if !request.force {
                 check_not_ready(&node)?;
                 check_has_no_volumes(tx.view(), &node)?;
@@ -207,6 +210,18 @@ pub async fn remove(
         warnings.extend(check.cluster_warnings(&before, &after));
     }
     Ok(RemoveNodeResponse { warnings })
+}
+
+/// Transfers the volumes of `removed` to the node as which its host has joined again.
+fn transfer_volumes(tx: &mut Transaction, removed: &Node) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for volume in view.all::<Volume>().filter(|volume| volume.node_id == removed.id) {
+        if let Some(node) = returned_node::next_owner(&view, volume) {
+            let node_id = node.id.clone();
+            tx.update(Volume { node_id, conflicts: Vec::new(), ..volume.clone() })?;
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the report of a revert, whose remedy can include the removal of the node with its label.
@@ -298,6 +313,14 @@ fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
         volume.node_id == node.id && volume.condition() != VolumeCondition::Missing
     });
     let Some(first) = volumes.next() else { return Ok(()) };
+
+    if let Some(remedy) = rejoin_remedy(view, first) {
+        return Err(ApiError::Conflict(format!(
+            "node {} has joined again, but cannot receive volume {} yet: {remedy}",
+            node.hostname(),
+            first.name()
+        )));
+    }
 
     let more = match volumes.count() {
         0 => String::new(),

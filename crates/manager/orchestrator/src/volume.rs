@@ -24,6 +24,7 @@
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
 //! - `recovery` determines the nodes to wait for after a recovery of the cluster.
+//! - `returned_node` finds the volumes of a node that has joined again, or was reverted.
 //! - `retry` derives delays from the history of operations.
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
@@ -36,6 +37,7 @@ mod operation;
 pub mod recovery;
 pub(crate) mod replace;
 mod retry;
+pub mod returned_node;
 pub mod sharing;
 pub(crate) mod site;
 mod standby;
@@ -129,6 +131,20 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     };
 
     let host = owner_hostname(view, volume);
+    if let Some(remedy) = rejoin_remedy(view, volume) {
+        return Some(format!(
+            "volume {name} is on node {host}, which has left the cluster and joined again: {remedy}"
+        ));
+    }
+    if let Some(node) = returned_node::reverted_owner(view, volume) {
+        return Some(format!(
+            "volume {name} may lack recent writes, because node {host} was reverted to an older \
+             disk: run {alternative}'swarmctl volume restore {name}', or continue with that disk \
+             with 'swarmctl volume promote --node {}'",
+            node.trusted_name()
+        ));
+    }
+
     match view.owner_of(volume) {
         None => {
             Some(format!("volume {name} is on node {host}, which was removed: {remedy_for_loss}"))
@@ -163,6 +179,25 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     }
 }
 
+/// Describes how a host that has joined again gets the volume back. Returns `None` if that is not
+/// the reason why the volume is unavailable.
+pub fn rejoin_remedy(view: &View, volume: &Volume) -> Option<String> {
+    let node = returned_node::rejoined_owner(view, volume)?;
+    let removal = format!("remove its old entry with 'swarmctl node rm {}'", volume.node_id);
+
+    if returned_node::next_owner(view, volume).is_some() {
+        Some(format!("to keep its volumes, {removal}"))
+    } else if volume.conflicts.is_empty() {
+        Some(format!(
+            "add the labels that its services require with 'swarmctl node update --label-add \
+             KEY=VALUE {}', and then {removal}",
+            node.id
+        ))
+    } else {
+        None
+    }
+}
+
 fn conflict_message(view: &View, volume: &Volume) -> String {
     let other = volume.conflicts.first().and_then(|copy| view.get::<Node>(Id::new(&copy.node_id)));
     let location = match volume.node_id() {
@@ -172,7 +207,7 @@ fn conflict_message(view: &View, volume: &Volume) -> String {
     format!(
         "volume {} {location}, but node {} reports a copy that may be newer: {}",
         volume.name(),
-        other.map_or("unknown", Node::hostname),
+        other.map_or("unknown", Node::trusted_name),
         promotion_advice(volume.name())
     )
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swarm_api::Node;
 use swarm_api::time::UnixTime;
 use swarm_orchestrator::EVICTION_PAUSE;
+use swarm_orchestrator::volume::returned_node::rejoined_as;
 use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -27,6 +28,17 @@ impl Check<View> for DownNodes {
         for node in view.all::<Node>().filter(|node| node.is_down()) {
             let Some(status) = &node.status else { continue };
             let object = Object { name: node.trusted_name().into(), ..Object::of(node) };
+            if let Some(new) = rejoined_as(view, node) {
+                let cause = format!("its host {} has left and joined again", new.hostname());
+                let remedy = format!(
+                    "add any labels that the host needs to its new entry, and remove the old entry \
+                     with 'swarmctl node rm {}'",
+                    node.id
+                );
+                report.add(&NODE_DOWN, object, cause, remedy).since(status.since);
+                continue;
+            }
+
             let cause = format!("the node is down: {}", status.message);
             let remedy = "check that swarmd is running on that node and can reach the managers";
             report.add(&NODE_DOWN, object, cause, remedy).since(status.since);

@@ -115,6 +115,105 @@ async fn promotion_starts_a_new_generation_and_retains_the_other_copies() {
     assert!(message(promote(2).await).ends_with("node a, which is not ready"));
 }
 
+/// Makes a node report the first generation of each of the volumes.
+async fn report_copies(context: &ControlContext, node: &str, names: &[&str]) {
+    let local = |name: &&str| LocalVolume {
+        name: (*name).into(),
+        volume_id: format!("id-{name}"),
+        generation: 1,
+        ..LocalVolume::default()
+    };
+    edit::<Node>(context, node, |node| node.volumes = names.iter().map(local).collect()).await;
+}
+
+/// Returns a cluster in which `a` is down, and `b` has joined with its hostname and its volume.
+/// `loser` is the one of the two that does not own the hostname.
+async fn cluster_with_claimed_volume(loser: &str) -> ControlContext {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    set_down(&context, "a").await;
+
+    edit::<Node>(&context, "b", |b| b.description.as_mut().unwrap().hostname = "a".into()).await;
+    edit::<Node>(&context, loser, |n| n.status.as_mut().unwrap().hostname_conflict = true).await;
+    report_copies(&context, "b", &["data"]).await;
+    context
+}
+
+/// Records the conflicts that the orchestrator finds if the nodes satisfy the constraints.
+async fn set_conflicts(context: &ControlContext, nodes: &[&str]) {
+    let copy = |node: &&str| CopyRef {
+        node_id: (*node).into(),
+        volume_id: "id-data".into(),
+        generation: 1,
+    };
+    edit::<Volume>(context, "id-data", |v| v.conflicts = nodes.iter().map(copy).collect()).await;
+}
+
+async fn remove_node_a(context: &ControlContext) -> Result<RemoveNodeResponse, ApiError> {
+    node::remove(context, RemoveNodeRequest { node: "a".into(), force: false }).await
+}
+
+#[tokio::test]
+async fn removal_of_the_old_entry_transfers_the_volumes_of_a_rejoined_host() {
+    let context = cluster_with_claimed_volume("a").await;
+    assert!(message(remove_node_a(&context).await).contains("--label-add"));
+
+    set_conflicts(&context, &["b", "c"]).await;
+    assert!(message(remove_node_a(&context).await).contains("only current copy"));
+
+    set_conflicts(&context, &["b"]).await;
+    let view = context.store.view();
+    let mut problems = volume::problems::VolumePlacement.problems(&view, UnixTime::EPOCH);
+    problems.extend(node::problems::DownNodes.problems(&view, UnixTime::EPOCH));
+    problems.retain(|problem| problem.caused_by.is_empty());
+    assert_eq!(problems.len(), 1);
+    assert!(problems[0].remedy.ends_with("'swarmctl node rm a'"), "{problems:?}");
+
+    remove_node_a(&context).await.unwrap();
+    let volume = stored(&context, "data");
+    assert_eq!((volume.node_id.as_str(), volume.is_in_doubt()), ("b", false));
+}
+
+#[tokio::test]
+async fn worker_cannot_claim_a_volume_by_reporting_the_hostname_of_its_node() {
+    let context = cluster_with_claimed_volume("b").await;
+    set_conflicts(&context, &["b"]).await;
+
+    assert!(message(remove_node_a(&context).await).contains("only current copy"));
+    assert_eq!(stored(&context, "data").node_id, "a");
+}
+
+#[tokio::test]
+async fn reverted_node_is_one_problem_with_one_remedy() {
+    let context = cluster().await;
+    for name in ["data", "wal", "newer"] {
+        add_volume(&context, name).await;
+        edit::<Volume>(&context, &format!("id-{name}"), |volume| {
+            volume.reverted_generation = 1;
+            volume.set_condition(VolumeCondition::Missing);
+        })
+        .await;
+    }
+    // The third volume was created after the snapshot of the disk.
+    report_copies(&context, "a", &["data", "wal"]).await;
+
+    let mut problems =
+        volume::problems::VolumePlacement.problems(&context.store.view(), UnixTime::EPOCH);
+    problems.retain(|problem| problem.caused_by.is_empty());
+    problems.sort_by_key(Problem::subject);
+    let subjects: Vec<String> = problems.iter().map(Problem::subject).collect();
+    assert_eq!(subjects, ["node a", "volume newer"]);
+    assert!(problems[0].remedy.contains("'swarmctl volume promote --node a'"), "{problems:?}");
+
+    let promote = async |node: &str| {
+        copies::promote_reverted(&context, PromoteRevertedCopiesRequest { node: node.into() }).await
+    };
+    assert!(message(promote("b").await).contains("has no volume"));
+    assert_eq!(promote("a").await.unwrap().volumes, ["data", "wal"]);
+    let reverted = ["data", "wal", "newer"].map(|name| stored(&context, name).is_reverted());
+    assert_eq!(reverted, [false, false, true]);
+}
+
 #[tokio::test]
 async fn promotion_of_the_current_copy_ends_the_wait_after_a_recovery() {
     let context = cluster().await;

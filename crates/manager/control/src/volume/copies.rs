@@ -11,11 +11,12 @@ use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::RETENTION_PERIOD;
 use swarm_api::{Annotations, CopyRef, Node, Volume, VolumeCondition};
+use swarm_orchestrator::volume::returned_node::reverted_owner;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{
     DiscardVolumeCopyRequest, DiscardVolumeCopyResponse, ListVolumeCopiesRequest,
-    ListVolumeCopiesResponse, PromoteVolumeCopyRequest, PromoteVolumeCopyResponse, VolumeCopy,
-    VolumeCopyRole as Role,
+    ListVolumeCopiesResponse, PromoteRevertedCopiesRequest, PromoteRevertedCopiesResponse,
+    PromoteVolumeCopyRequest, PromoteVolumeCopyResponse, VolumeCopy, VolumeCopyRole as Role,
 };
 
 use super::{lookup, operation};
@@ -154,6 +155,57 @@ pub async fn promote(
     let volume =
         context.update_object(&request.volume, |tx| promote_in(context, tx, &request)).await?;
     Ok(PromoteVolumeCopyResponse { volume: Some(volume) })
+}
+
+/// Promotes the copies on a node that was reverted to an older disk, in one transaction.
+pub async fn promote_reverted(
+    context: &ControlContext,
+    request: PromoteRevertedCopiesRequest,
+) -> Result<PromoteRevertedCopiesResponse, ApiError> {
+    let promoted =
+        context.write_idempotent(|tx| promote_reverted_in(context, tx, &request.node)).await?;
+    if let Some(volumes) = promoted {
+        return Ok(PromoteRevertedCopiesResponse { volumes });
+    }
+
+    // An earlier attempt of this request has promoted the copies.
+    let view = context.store.view();
+    let node = view.resolve::<Node>(&request.node)?;
+    let volumes = view
+        .all::<Volume>()
+        .filter(|volume| volume.node_id == node.id && volume.promoted_from.is_some())
+        .map(|volume| volume.name().to_owned())
+        .collect();
+    Ok(PromoteRevertedCopiesResponse { volumes })
+}
+
+fn promote_reverted_in(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    reference: &str,
+) -> Result<Vec<String>, ApiError> {
+    let view = tx.view().clone();
+    let node = view.resolve::<Node>(reference)?;
+
+    let mut names = Vec::new();
+    for volume in view.all::<Volume>() {
+        if reverted_owner(&view, volume).is_some_and(|owner| owner.id == node.id) {
+            let name = volume.name().to_owned();
+            let copy = copy_ref(volume, &node.id, volume.generation);
+            let copy_id = describe(&view, &name, copy, Role::Outdated).id;
+            promote_in(context, tx, &PromoteVolumeCopyRequest { volume: name.clone(), copy_id })?;
+            names.push(name);
+        }
+    }
+
+    if names.is_empty() {
+        return Err(ApiError::Conflict(format!(
+            "node {} has no volume that is waiting after a revert to an older disk: see 'swarmctl \
+             volume ls'",
+            node.trusted_name()
+        )));
+    }
+    Ok(names)
 }
 
 fn promote_in(

@@ -1,7 +1,9 @@
 //! Problems of the placement of managed volumes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::UNCONFIRMED_RECOVERY_LABEL;
@@ -9,8 +11,9 @@ use swarm_api::{
     Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation,
     VolumeOperationKind, VolumePhase,
 };
-use swarm_orchestrator::volume::failover;
-use swarm_orchestrator::volume::unavailable_reason;
+use swarm_orchestrator::volume::returned_node::reverted_owner;
+use swarm_orchestrator::volume::{failover, rejoin_remedy, unavailable_reason};
+use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -26,6 +29,11 @@ pub const VOLUME_UNAVAILABLE: Kind = Kind::new(
     "volume-unavailable",
     Severity::Error,
     "The data of a volume is missing or on an unavailable node.",
+);
+const NODE_REVERTED: Kind = Kind::new(
+    "node-reverted",
+    Severity::Error,
+    "A node was reverted to an older disk, so the tasks that use its volumes are stopped.",
 );
 const VOLUME_DIVERGED: Kind = Kind::new(
     "volume-diverged",
@@ -48,10 +56,18 @@ pub struct VolumePlacement;
 
 impl Check<View> for VolumePlacement {
     fn kinds(&self) -> &'static [Kind] {
-        &[VOLUME_UNAVAILABLE, VOLUME_DIVERGED, VOLUME_MOVE_FAILED, VOLUME_BLOCKS_DRAIN]
+        &[
+            VOLUME_UNAVAILABLE,
+            NODE_REVERTED,
+            VOLUME_DIVERGED,
+            VOLUME_MOVE_FAILED,
+            VOLUME_BLOCKS_DRAIN,
+        ]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
+        check_reverted_nodes(view, report);
+
         for volume in view.all::<Volume>() {
             check_availability(view, volume, report);
             check_divergence(view, volume, report);
@@ -73,8 +89,35 @@ impl Check<View> for VolumePlacement {
     }
 }
 
+/// Reports each reverted node once, however many volumes it has.
+fn check_reverted_nodes(view: &View, report: &mut Report) {
+    let mut by_node: BTreeMap<&Id<Node>, (&Node, Vec<&str>)> = BTreeMap::new();
+    for volume in view.all::<Volume>() {
+        if let Some(node) = reverted_owner(view, volume) {
+            let (_, names) = by_node.entry(node.id()).or_insert((node, Vec::new()));
+            names.push(volume.name());
+        }
+    }
+
+    for (node, mut names) in by_node.into_values() {
+        names.sort_unstable();
+        let host = node.trusted_name();
+        let cause = format!(
+            "the node was reverted to an older disk, so these volumes may lack recent writes: {}",
+            names.join(", ")
+        );
+        let remedy = format!(
+            "to continue with the data on that disk, run 'swarmctl volume promote --node {host}'; \
+             if a volume has a newer backup or standby copy, first run 'swarmctl volume restore \
+             VOLUME' or 'swarmctl volume failover VOLUME'"
+        );
+        report.add(&NODE_REVERTED, Object { name: host.into(), ..Object::of(node) }, cause, remedy);
+    }
+}
+
 /// Reports a volume whose data cannot be used. If its node is down, this is reported in addition to
-/// that problem, because the remedy is different.
+/// that problem, because the remedy is different. A reverted or rejoined node has one remedy for all
+/// of its volumes.
 fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     let Some(cause) = unavailable_reason(view, volume) else { return };
     let is_node_down = view.owner_of(volume).is_some_and(Node::is_down);
@@ -94,7 +137,13 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     } else {
         format!("{alternative}run 'swarmctl volume restore {name}'")
     };
-    report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
+
+    let problem = report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
+    if let Some(node) = reverted_owner(view, volume) {
+        problem.caused_by(&NODE_REVERTED, &node.id);
+    } else if rejoin_remedy(view, volume).is_some() {
+        problem.caused_by(&NODE_DOWN, &volume.node_id);
+    }
 }
 
 /// Reports a copy from a move or restore that the managers have forgotten.

@@ -1,6 +1,6 @@
 //! Maps the RPCs of the `Volumes` service to their handlers and audited objects.
 
-use crate::audit_resource::describe_volume;
+use crate::audit_resource::{describe_node, describe_volume};
 use crate::{Control, volume};
 
 crate::control_service! {
@@ -11,6 +11,9 @@ crate::control_service! {
     promote_volume_copy(PromoteVolumeCopyRequest) -> PromoteVolumeCopyResponse =
         volume::copies::promote,
         audit |request, view| describe_volume(view, &request.volume);
+    promote_reverted_copies(PromoteRevertedCopiesRequest) -> PromoteRevertedCopiesResponse =
+        volume::copies::promote_reverted,
+        audit |request, view| describe_node(view, &request.node);
     discard_volume_copy(DiscardVolumeCopyRequest) -> DiscardVolumeCopyResponse =
         volume::copies::discard,
         audit |request, view| describe_volume(view, &request.volume);
