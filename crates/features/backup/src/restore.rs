@@ -1,6 +1,8 @@
 //! Restores. The backup is selected before anything is written, so a wrong password or an
 //! unreachable target changes nothing.
 
+mod new_volume;
+
 use std::sync::Arc;
 
 use swarm_access::error::ApiError;
@@ -54,6 +56,10 @@ pub async fn restore(
     let backups = repository::read(&**reader, &view, node, &target, &source).await?;
     let at_source = format!("volume {source} in target {target}");
     let backup = select_backup(&backups, &request).map_err(|e| e.at(&at_source))?;
+    if request.backup_id.is_empty() {
+        new_volume::check(&view, &source, &backups, backup).map_err(|e| e.at(&at_source))?;
+    }
+
     let found = backup_target::find(&view, &target)?;
     let last_at =
         backup_target::last_backup_at(&view, found, &crate::target::volume_path(&source)?);

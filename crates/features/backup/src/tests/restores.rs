@@ -10,7 +10,8 @@ use crate::BackupReader;
 use crate::restore;
 
 /// Reader for which each repository has the backups `aa1` and `aa2`, except that of the volume
-/// `locked`. The names `dumped`, `shrunk` and `shared` select those kinds of backups.
+/// `locked`. The names `dumped`, `shrunk` and `shared` select those kinds of backups, and the first
+/// backup of `inherited` is from a lost cluster.
 struct TwoBackups;
 
 impl BackupReader for TwoBackups {
@@ -26,9 +27,13 @@ impl BackupReader for TwoBackups {
             let is_dump = repository.path == "volumes/dumped";
             let consistency =
                 if is_dump { BackupConsistency::Dump } else { BackupConsistency::Stop };
-            let is_shared = repository.path == "volumes/shared";
+            let other_owner = |n| match (repository.path.as_str(), n) {
+                ("volumes/shared", 2) => "staging",
+                ("volumes/inherited", 1) => "lost",
+                _ => "",
+            };
             let backup = |n: i64| Backup {
-                other_owner: if is_shared && n == 2 { "staging".into() } else { String::new() },
+                other_owner: other_owner(n).into(),
                 consistency: consistency.into(),
                 shrunk_from_bytes: u64::from(repository.path == "volumes/shrunk"),
                 id: format!("aa{n}"),
@@ -79,6 +84,45 @@ async fn selects_the_backup_before_changing_anything() {
         assert_eq!((&*operation.backup_id, &*operation.node_id), (expected, "a"));
         cancel(&context, "data").await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn backup_of_a_new_volume_is_restored_only_on_request() {
+    let context = cluster().await;
+    let at = |nanos| UnixTime::from_nanos(nanos);
+    let restore_latest = async |name: &str| {
+        restore::restore(&context, &reader(), request(name, "")).await?;
+        cancel(&context, name).await
+    };
+    let assert_asks = async |name: &str| {
+        let error = message(restore_latest(name).await);
+        assert!(
+            error.contains("use '--backup aa1'") && error.contains("or '--backup aa2'"),
+            "{error}"
+        );
+    };
+
+    // The backups have the times 10 and 20, and each volume starts empty in between.
+    add_volume(&context, "abandoned").await;
+    edit::<Volume>(&context, "id-abandoned", |v| v.abandoned_at = Some(at(15).into())).await;
+    assert_asks("abandoned").await;
+
+    let new = Volume { id: "new".into(), annotations: annotations("data"), ..Volume::default() };
+    context.store.transact(at(15), |tx| tx.create(new.clone())).await.unwrap();
+    assert_asks("data").await;
+
+    // The new volume has been purged again.
+    assert_asks("inherited").await;
+
+    let chosen = RestoreVolumeRequest { backup_id: "aa2".into(), ..request("data", "") };
+    restore::restore(&context, &reader(), chosen).await.unwrap();
+    cancel(&context, "data").await.unwrap();
+
+    // Only a restore before the backup has put the earlier data into it.
+    edit::<Volume>(&context, "new", |v| v.first_restored_at = Some(at(25).into())).await;
+    assert_asks("data").await;
+    edit::<Volume>(&context, "new", |v| v.first_restored_at = Some(at(17).into())).await;
+    restore_latest("data").await.unwrap();
 }
 
 #[tokio::test]

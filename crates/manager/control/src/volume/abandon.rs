@@ -30,6 +30,8 @@ pub async fn abandon(
             volume.retire_all_copies(now);
             volume.generation = volume.allocate_generation();
             volume.size_bytes = 0;
+            volume.abandoned_at = Some(now.into());
+            volume.first_restored_at = None;
             volume.set_condition(VolumeCondition::New);
 
             let id = volume.id().to_owned();

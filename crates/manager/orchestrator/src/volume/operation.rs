@@ -493,6 +493,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             } else {
                 volume.retire_all_copies(pass.now);
                 record_loaded_dump(pass, volume, &operation);
+                volume.first_restored_at.get_or_insert(pass.now.into());
             }
             set_owner(pass, volume, operation.node_id());
             volume.generation = operation.generation;
