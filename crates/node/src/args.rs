@@ -255,7 +255,7 @@ pub struct RecoverArgs {
     pub ca_file: Option<PathBuf>,
     /// File containing the recovery key or unlock key (default: prompt if required)
     #[arg(value_name = "FILE")]
-    #[arg(long)]
+    #[arg(long, conflicts_with = "password_file")]
     pub key_file: Option<PathBuf>,
     /// Show the planned changes without applying them
     #[arg(long)]

@@ -97,6 +97,7 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
         io::stdout(),
         "\nCluster recovered. Start swarmd on this node; it is now the only manager."
     )?;
+    io::stdout().write_all(report::format_volume_steps(&recovered, &manager).as_bytes())?;
     Ok(())
 }
 

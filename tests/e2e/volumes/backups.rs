@@ -27,7 +27,7 @@ impl Fixture {
         // The hosts reach the S3 server through a route on the lab's subnet.
         let fixture = Self { cluster: Cluster::on_lan(1, workers), dir };
         std::fs::create_dir(fixture.path("target")).unwrap();
-        fixture.create_target("disk", &fixture.path("target"), "correct");
+        fixture.create_target("disk", &fixture.path("target"), "correct").ok();
         fixture
     }
 
@@ -35,12 +35,16 @@ impl Fixture {
         self.dir.path().join(name).display().to_string()
     }
 
-    fn create_target(&self, name: &str, url: &str, password: &str) {
+    /// Creates a target. `flags` ends with its name.
+    fn create_target(&self, flags: &str, url: &str, password: &str) -> Outcome {
         let file = self.path(password);
         std::fs::write(&file, password).unwrap();
-        let local = format!("--local={}", url.starts_with('/'));
-        let args = ["backup-target", "create", &local, name, url, "--password-file", &file];
-        Outcome::run(self.cluster.ctl_command("m1", &args).envs(S3Server::CREDENTIALS)).ok();
+
+        let local = url.starts_with('/');
+        let line = format!(
+            "swarmctl backup-target create --local={local} --password-file {file} {flags} {url}"
+        );
+        Outcome::run(self.cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS))
     }
 
     fn ctl(&self, line: &str) -> String {
@@ -59,7 +63,8 @@ fn backs_up_to_a_directory() {
             dump_is_loaded_and_checked,
             incomplete_backups_displace_nothing,
             failures_leave_the_volume_intact,
-            retention_reports_a_damaged_backup
+            retention_reports_a_damaged_backup,
+            empty_volume_is_not_taken_for_the_latest_data
         ]
     );
 }
@@ -172,12 +177,16 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     wait_on(cluster, "safe", "m1");
     let before = exec(cluster, "safe", "echo newer > /data/file; hostname");
 
-    fixture.create_target("wrong", &fixture.path("target"), "incorrect");
+    let target = fixture.path("target");
+    assert_fails(cluster, &format!("backup-target create new {target}"), "--password-file");
+    fixture.create_target("--skip-check wrong", &target, "incorrect").ok();
     assert_fails(cluster, "volume restore --yes safe --target wrong", "password");
     assert_fails(cluster, "volume backup safe --target wrong", "password");
-    fixture.create_target("gone", &fixture.path("unmounted"), "correct");
+    let error = fixture.create_target("gone", &fixture.path("unmounted"), "correct").failure();
+    assert!(error.contains("No such file"), "{error}");
+    fixture.create_target("--skip-check gone", &fixture.path("unmounted"), "correct").ok();
     assert_fails(cluster, "volume backup safe --target gone", "unmounted");
-    fixture.ctl(&format!("backup-target create share {}", fixture.path("target")));
+    fixture.ctl(&format!("backup-target create --skip-check share {target}"));
     assert_fails(cluster, "volume backup safe --target share", "not on a network filesystem");
     fixture.ctl("volume verify safe --target disk");
     super::run_in(Path::new(&fixture.path("target/volumes/safe/data")), CORRUPT_LARGE_PACKS);
@@ -223,6 +232,26 @@ fn retention_reports_a_damaged_backup(fixture: &Fixture) {
     assert!(fixture.ctl("volume backups -q rotten").contains(&intact));
 }
 
+fn empty_volume_is_not_taken_for_the_latest_data(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    create_stateful(cluster, "renewed", "m1", "");
+    exec(cluster, "renewed", "echo old > /data/file");
+    fixture.ctl("volume backup renewed --target disk");
+    let old = fixture.ctl("volume backups -q renewed");
+
+    // The new data has the same size, so the backup does not count as shrunk.
+    fixture.ctl("volume abandon --yes --force renewed");
+    wait_output(cluster, "exec renewed sh -c 'test ! -e /data/file && echo is-empty'", "is-empty");
+    exec(cluster, "renewed", "echo new > /data/file");
+    fixture.ctl("volume backup renewed");
+
+    assert_fails(cluster, "volume restore --yes renewed", &format!("use '--backup {old}'"));
+    fixture.ctl(&format!("volume restore --yes --backup {old} renewed"));
+    fixture.ctl("volume backup renewed");
+    fixture.ctl("volume restore --yes renewed");
+    assert_eq!(exec(cluster, "renewed", "cat /data/file"), "old");
+}
+
 #[test]
 #[ignore = "needs root, mkfs.xfs, rclone, weed"]
 fn reflink_backup_keeps_the_task_running() {
@@ -254,23 +283,42 @@ fn scheduled_backup_runs_when_due() {
     });
 }
 
+/// A stack on the worker, with a secret and a volume whose `restore` command needs that secret.
+const SHOP: &str = "{services: {db: {image: busybox, command: sleep 1000, stop_signal: KILL, \
+    secrets: [token], volumes: [data:/data], \
+    deploy: {placement: {constraints: [node.labels.db==true]}}}}, \
+    secrets: {token: {external: true}}, \
+    volumes: {data: {x-backup: {target: s3, before: cp /data/rows /data/dump, \
+    restore: cat /run/secrets/token /data/dump > /data/rows}}}}";
+
+/// Follows "Recover after losing every host" in the guide. The new host receives only the address,
+/// the access key and the password of the target.
 #[test]
 #[ignore = "needs root, python3, rclone, weed"]
 fn cluster_and_volumes_are_recovered_from_s3() {
     let s3 = S3Server::start();
     let fixture = Fixture::new(1);
-    fixture.create_target("offline", &s3.url("other"), "correct");
-    fixture.create_target("s3", &s3.url("cluster"), "correct");
     create_stateful(&fixture.cluster, "db", "w1", "");
     let source = data_dir(&fixture.cluster, "w1", "db");
     populate(&source);
     let expected = describe(&source);
+
+    let error = fixture.create_target("offline", &s3.url("other"), "correct").failure();
+    assert!(error.contains("unreachable"), "{error}");
+    fixture.create_target("--skip-check offline", &s3.url("other"), "correct").ok();
     assert_fails(&fixture.cluster, "volume backup db --target offline", "unreachable");
+
     s3.connect(&fixture.cluster);
+    fixture.create_target("--cluster-snapshots s3", &s3.url("cluster"), "correct").ok();
+    deploy_shop(&fixture);
+    fixture.ctl("volume backup shop_data");
     fixture.ctl("volume backup db --target s3");
     fixture.ctl("cluster snapshot save --target s3");
-    let (key, password) = (fixture.path("key"), fixture.path("correct"));
-    std::fs::write(&key, fixture.ctl("cluster snapshot key -q")).unwrap();
+
+    let contents = fixture.ctl("backup-target ls --format {{.Type}}:{{.Name}} s3");
+    assert_eq!(contents, "cluster:\nvolume:db\nvolume:shop_data");
+    let error = fixture.create_target("again", &s3.url("cluster"), "incorrect").failure();
+    assert!(error.contains("this password does not open"), "{error}");
 
     let (restic, output) =
         (binary("swarmd-restic").display().to_string(), fixture.path("restored"));
@@ -281,29 +329,55 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     fixture.cluster.shell("m1", &restore).ok();
     assert_eq!(describe(&Path::new(&output).join("data")), expected);
 
+    let password_file = fixture.path("correct");
     drop(fixture.cluster);
-    let cluster = recover(&s3, &password, &key);
+    let (cluster, instructions) = recover(&s3, &password_file);
     cluster.load_busybox("m1");
-    cluster.shell("m1", "swarmctl volume restore db --target s3").ok();
+
+    let commands = |prefix: &'static str| {
+        instructions.lines().map(str::trim).filter(move |line| line.starts_with(prefix))
+    };
+    for removal in commands("swarmctl node rm") {
+        cluster.shell("m1", removal).ok();
+    }
+    cluster.shell("m1", "swarmctl node update --label-add db=true m1").ok();
+    for restore in commands("swarmctl volume restore") {
+        cluster.shell("m1", restore).ok();
+    }
+
     wait_on(&cluster, "db", "m1");
     assert_eq!(describe(&data_dir(&cluster, "m1", "db")), expected);
+    assert_eq!(exec(&cluster, "shop_db", "cat /run/secrets/token"), "s3cret");
+    assert_eq!(exec(&cluster, "shop_db", "cat /data/rows"), "s3cret\nrow");
     let backups = cluster.shell("m1", "swarmctl volume backups --target s3 db 2>&1").ok();
     assert!(backups.contains("other cluster") && backups.contains("never expire"), "{backups}");
 }
 
-/// Creates a new host and recovers the cluster on it from a target.
-fn recover(s3: &S3Server, password_file: &str, key_file: &str) -> Cluster {
+fn deploy_shop(fixture: &Fixture) {
+    let cluster = &fixture.cluster;
+    fixture.ctl("node update --label-add db=true w1");
+    cluster.shell("m1", "echo s3cret | swarmctl secret create token -").ok();
+    cluster.shell("m1", &format!("echo '{SHOP}' | swarmctl stack deploy -q -c - shop")).ok();
+
+    wait_on(cluster, "shop_db", "w1");
+    exec(cluster, "shop_db", "echo row > /data/rows");
+}
+
+/// Creates a new host and recovers the cluster on it from a target. Also returns the output of the
+/// recovery.
+fn recover(s3: &S3Server, password_file: &str) -> (Cluster, String) {
     let (cluster, url) = (Cluster::unjoined(1), s3.url("cluster"));
     s3.connect(&cluster);
     cluster.lab().stop("m1").expect("failed to stop daemon");
+
     let (state, address) = (cluster.state_dir("m1"), cluster.address("m1"));
     let line = format!(
         "swarmctl cluster recover --yes --from {url} --password-file {password_file} \
-         --key-file {key_file} --advertise-addr {address} --listen-addr {address}:2377 \
-         --state-dir {} --hostname m1",
+         --advertise-addr {address} --listen-addr {address}:2377 --state-dir {} --hostname m1",
         state.display()
     );
-    Outcome::run(cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS)).ok();
+    let output = Outcome::run(cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS)).ok();
+
     cluster.lab().start("m1").expect("failed to start daemon");
-    cluster
+    (cluster, output)
 }

@@ -3,6 +3,8 @@
 
 /// Repository of cluster snapshots, relative to the target.
 pub const CLUSTER_REPOSITORY: &str = "cluster";
+/// Directory with the repositories of volumes, relative to the target.
+pub const VOLUMES_DIR: &str = "volumes";
 /// Maximum length of a URL, in bytes.
 const MAX_URL_LEN: usize = 1024;
 
@@ -55,7 +57,7 @@ impl<'a> Location<'a> {
 
 /// Returns the repository of a volume, relative to the target.
 pub fn volume_repository(volume: &str) -> String {
-    format!("volumes/{volume}")
+    format!("{VOLUMES_DIR}/{volume}")
 }
 
 /// Returns the URL of a repository within a target.

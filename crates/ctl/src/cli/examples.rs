@@ -150,7 +150,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "backup-target create",
         &[
-            "swarmctl backup-target create offsite s3:s3.example.com/backups",
+            "swarmctl backup-target create --cluster-snapshots offsite s3:s3.example.com/backups",
             "swarmctl backup-target create --password-file password.txt nas /mnt/backups",
         ],
     ),
@@ -158,6 +158,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "notification create",
         &["swarmctl notification create --payload slack ops https://hooks.example.com/T0/B0"],
     ),
+    ("backup-target ls", &["swarmctl backup-target ls", "swarmctl backup-target ls offsite"]),
     ("backup-target env", &["swarmctl backup-target env offsite shop_db"]),
     ("run", &["swarmctl run --rm -it busybox sh", "swarmctl run -d -p 8080:80 nginx"]),
     ("debug", &["swarmctl debug web.1", "swarmctl debug --copy web.1 ls /target"]),

@@ -22,7 +22,7 @@ pub enum BackupTargetCommand {
     Create(create::CreateFlags),
     /// Print the shell commands that configure restic for a repository
     Env(env::EnvFlags),
-    /// List backup targets
+    /// List backup targets, or the contents of one
     #[command(alias = "list")]
     Ls(ls::LsFlags),
     /// Remove backup targets and their passwords, but not their backups

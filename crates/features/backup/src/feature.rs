@@ -22,6 +22,7 @@ use crate::{BackupReader, RepositoryClient, metrics, problems};
 /// Backups of volumes and of the cluster state.
 pub struct Backup {
     reader: Arc<dyn BackupReader>,
+    client: Arc<dyn RepositoryClient>,
     uploader: Arc<SnapshotUploader>,
 }
 
@@ -33,9 +34,13 @@ impl Backup {
         client: Arc<dyn RepositoryClient>,
         snapshot_dir: PathBuf,
     ) -> Self {
-        let uploader =
-            SnapshotUploader::new(env.replica.clone(), env.clock.clone(), client, snapshot_dir);
-        Self { reader, uploader: Arc::new(uploader) }
+        let uploader = SnapshotUploader::new(
+            env.replica.clone(),
+            env.clock.clone(),
+            client.clone(),
+            snapshot_dir,
+        );
+        Self { reader, client, uploader: Arc::new(uploader) }
     }
 }
 
@@ -54,7 +59,11 @@ impl Feature for Backup {
     }
 
     fn add_services(&self, core: &Core, services: &mut Services) {
-        let service = BackupService { context: core.context.clone(), reader: self.reader.clone() };
+        let service = BackupService {
+            context: core.context.clone(),
+            reader: self.reader.clone(),
+            client: self.client.clone(),
+        };
         services.add_forwarded(BackupsServer::new(service));
         services.add_forwarded(SnapshotUploadsServer::from_arc(self.uploader.clone()));
     }

@@ -19,6 +19,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod volume_backup;
+mod volume_names;
 
 pub use feature::Backup;
 pub use reader::BackupReader;

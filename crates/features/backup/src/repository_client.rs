@@ -10,7 +10,7 @@ use swarm_spec::backup::InvalidUrl;
 use swarm_volume::job::{Job, JobError, Passes, Repository, Retention, Snapshot};
 use swarm_volume::worker::Worker;
 
-use crate::{AccessError, RepositoryClient};
+use crate::{AccessError, RepositoryClient, volume_names};
 
 /// Failure of an operation on a repository.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +99,23 @@ impl ProcessClient {
 }
 
 impl RepositoryClient for ProcessClient {
+    fn list_volumes<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>> {
+        Box::pin(volume_names::list(repository))
+    }
+
+    fn list_backups<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>> {
+        Box::pin(async move {
+            let snapshots = self.run(repository, |repository| Job::List { repository }).await?;
+            Ok(snapshots.into_iter().map(to_backup).collect())
+        })
+    }
+
     fn back_up<'a>(
         &'a self,
         repository: &'a BackupRepository,

@@ -9,11 +9,12 @@ use swarm_rpc::{UploadSnapshotRequest, UploadSnapshotResponse};
 use tonic::{Request, Response, Status};
 
 use crate::snapshot_upload::SnapshotUploader;
-use crate::{BackupReader, repository, restore, target, volume_backup};
+use crate::{BackupReader, RepositoryClient, repository, restore, target, volume_backup};
 
 pub(crate) struct BackupService {
     pub context: ControlContext,
     pub reader: Arc<dyn BackupReader>,
+    pub client: Arc<dyn RepositoryClient>,
 }
 
 swarm_control::control_service! {
@@ -29,9 +30,11 @@ swarm_control::control_service! {
             to => format!("{} from {}", describe_volume(view, to), request.volume),
         };
     list_backups(ListBackupsRequest) -> ListBackupsResponse = repository::list_backups(reader);
-    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = target::set,
+    set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = target::set(client),
         audit |request, _|
             format!("backup target {}", request.target.as_ref().map_or("", |target| &target.name));
+    list_backup_target_contents(ListBackupTargetContentsRequest)
+        -> ListBackupTargetContentsResponse = target::list_contents(client);
     remove_backup_target(RemoveBackupTargetRequest) -> RemoveBackupTargetResponse =
         target::remove,
         audit |request, _| format!("backup target {}", request.name);

@@ -1,5 +1,5 @@
 //! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of
-//! the leader.
+//! the leader. The password of a target is enough to read them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use swarm_rpc::SnapshotFile;
 use swarm_spec::backup::CLUSTER_REPOSITORY;
 use tokio::sync::Mutex;
 
-use crate::AccessError;
+use crate::{AccessError, RepositoryError};
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";
@@ -29,6 +29,18 @@ const RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// Access to backup repositories, implemented by the node.
 pub trait RepositoryClient: Send + Sync {
+    /// Returns the sorted names of the volumes that have a repository in the target of `repository`.
+    fn list_volumes<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>>;
+
+    /// Returns the backups, oldest first. A repository that does not exist has none.
+    fn list_backups<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>>;
+
     /// Backs up `dir`, and creates the repository first if it does not exist.
     fn back_up<'a>(
         &'a self,
@@ -109,7 +121,10 @@ impl SnapshotUploader {
         let dir = self.snapshot_dir.join(STAGING_DIR);
         // A canceled upload leaves its snapshot.
         remove_dir(dir.clone()).await?;
-        schedule::save_to(&self.replica, &self.clock, view, dir.clone()).await?;
+
+        let credentials = repository.credentials.as_ref().ok_or("the target has no password")?;
+        let key = swarm_ca::uploaded_snapshot_key(&credentials.password);
+        schedule::save_with_key(&self.replica, &self.clock, view, dir.clone(), key).await?;
 
         let result = self.client.back_up(repository, &dir).await;
         if let Err(error) = remove_dir(dir).await {

@@ -1,7 +1,10 @@
 //! Backup target handlers. The credentials are stored with the cluster keys, which responses never
 //! include.
 
+mod contents;
 mod validate;
+
+use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
@@ -14,75 +17,123 @@ use swarm_rpc::prelude::*;
 use swarm_spec::backup;
 use swarm_spec::volume::{claim, policy};
 
+use self::contents::ReadError;
+use crate::RepositoryClient;
+
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every
 /// change.
 const MAX_TARGETS: usize = 32;
 
-/// Creates a target, or replaces it if `request.update` is set.
+/// Creates a target, or replaces it if `request.update` is set. The target is read first, so that a
+/// wrong address, key or password is rejected now, and not when a backup is due or needed.
 pub(crate) async fn set(
     context: &ControlContext,
+    client: &Arc<dyn RepositoryClient>,
     request: SetBackupTargetRequest,
 ) -> Result<SetBackupTargetResponse, ApiError> {
-    let target =
-        request.target.ok_or_else(|| ApiError::Invalid("backup target must be provided".into()))?;
-    validate::target(&target)?;
-    let credentials = request.credentials.unwrap_or_default();
+    let view = context.view().await?;
+    let (target, credentials) = resolve(&view, &request)?;
+
+    // The transaction rejects a name that is taken, unless this request is a retry.
+    let is_duplicate = !request.update && find(&view, &target.name).is_ok();
+    let mut contents = None;
+    if !request.skip_check && !is_duplicate && changes_access(&view, &target, &credentials) {
+        let result = contents::read(&**client, &view, &target, &credentials).await;
+        contents = Some(result.map_err(|error| rejection(&target, error))?);
+    }
 
     context
         .write_idempotent(|tx| {
-            if request.update {
-                update(tx, target.clone(), credentials.clone())
-            } else {
-                create(tx, target.clone(), credentials.clone())
+            if !request.update {
+                check_can_create(tx.view(), &target.name)?;
             }
+            let (target, credentials) = resolve(tx.view(), &request)?;
+            store(tx, target, credentials)
         })
         .await?;
 
     let stored = find(&context.store.view(), &target.name)?.clone();
-    Ok(SetBackupTargetResponse { target: Some(stored) })
+    Ok(SetBackupTargetResponse { target: Some(stored), contents })
 }
 
-fn create(
-    tx: &mut Transaction,
-    target: BackupTarget,
-    credentials: BackupCredentials,
-) -> Result<(), ApiError> {
-    let name = &target.name;
-    if find(tx.view(), name).is_ok() {
+/// Returns the validated target and credentials that the request would store.
+fn resolve(
+    view: &View,
+    request: &SetBackupTargetRequest,
+) -> Result<(BackupTarget, BackupCredentials), ApiError> {
+    let Some(requested) = request.target.clone() else {
+        return Err(ApiError::Invalid("backup target must be provided".into()));
+    };
+    validate::target(&requested)?;
+
+    let mut target =
+        BackupTarget { last_snapshot: None, snapshot_error: String::new(), ..requested };
+    let mut credentials = request.credentials.clone().unwrap_or_default();
+    if request.update {
+        keep_stored_values(view, &mut target, &mut credentials)?;
+    }
+
+    validate::credentials(&target, &credentials)?;
+    Ok((target, credentials))
+}
+
+/// Returns whether the target is new, or would be accessed differently than the stored one. Other
+/// settings must remain changeable while the target is unreachable.
+fn changes_access(view: &View, target: &BackupTarget, credentials: &BackupCredentials) -> bool {
+    let Ok(stored) = find(view, &target.name) else { return true };
+    stored.url != target.url
+        || stored.region != target.region
+        || stored.ca_pem != target.ca_pem
+        || stored_credentials(view, &target.name).ok() != Some(credentials)
+}
+
+fn rejection(target: &BackupTarget, error: ReadError) -> ApiError {
+    let remedy = match error {
+        ReadError::Cluster(error) => return error,
+        ReadError::WrongPassword => {
+            "pass the password of these backups with --password-file, or choose another location"
+        }
+        ReadError::Unreadable(_) => "correct that, or use --skip-check if it is expected",
+    };
+    ApiError::Conflict(format!("{}: {error}: {remedy}", target.url))
+}
+
+fn check_can_create(view: &View, name: &str) -> Result<(), ApiError> {
+    if find(view, name).is_ok() {
         return Err(ApiError::AlreadyExists(format!("backup target {name} already exists")));
     }
 
-    if stored_cluster(tx.view())?.backup_targets.len() >= MAX_TARGETS {
+    if stored_cluster(view)?.backup_targets.len() >= MAX_TARGETS {
         return Err(ApiError::Conflict(format!(
             "cannot create backup target {name}: the limit is {MAX_TARGETS} targets"
         )));
     }
-
-    let target = BackupTarget { last_snapshot: None, snapshot_error: String::new(), ..target };
-    store(tx, target, credentials)
+    Ok(())
 }
 
-fn update(
-    tx: &mut Transaction,
-    mut target: BackupTarget,
-    mut credentials: BackupCredentials,
+/// Adds the status of the stored target, and the credentials that an update omits.
+fn keep_stored_values(
+    view: &View,
+    target: &mut BackupTarget,
+    credentials: &mut BackupCredentials,
 ) -> Result<(), ApiError> {
-    let stored = find(tx.view(), &target.name)?;
+    let stored = find(view, &target.name)?;
 
     // The status describes the uploads to one location.
-    let is_same_location = stored.url == target.url;
-    target.last_snapshot = if is_same_location { stored.last_snapshot.clone() } else { None };
-    let keeps_error = is_same_location && target.cluster_snapshots;
-    target.snapshot_error = if keeps_error { stored.snapshot_error.clone() } else { String::new() };
+    if stored.url == target.url {
+        target.last_snapshot.clone_from(&stored.last_snapshot);
+        if target.cluster_snapshots {
+            target.snapshot_error.clone_from(&stored.snapshot_error);
+        }
+    }
 
-    let old = stored_credentials(tx.view(), &target.name)?;
+    let old = stored_credentials(view, &target.name)?;
     keep_if_omitted(&mut credentials.password, &old.password);
-    if !validate::is_directory(&target) {
+    if !validate::is_directory(target) {
         keep_if_omitted(&mut credentials.access_key_id, &old.access_key_id);
         keep_if_omitted(&mut credentials.secret_access_key, &old.secret_access_key);
     }
-
-    store(tx, target, credentials)
+    Ok(())
 }
 
 fn keep_if_omitted(new: &mut String, old: &str) {
@@ -96,8 +147,6 @@ fn store(
     target: BackupTarget,
     credentials: BackupCredentials,
 ) -> Result<(), ApiError> {
-    validate::credentials(&target, &credentials)?;
-
     let mut cluster = stored_cluster(tx.view())?.clone();
     let keys = cluster.keys.get_or_insert_default();
     keys.backup_credentials.insert(target.name.clone(), credentials);
@@ -106,6 +155,23 @@ fn store(
     cluster.backup_targets.push(target);
     cluster.backup_targets.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(tx.update(cluster)?)
+}
+
+/// Lists the volumes and the cluster snapshots in a target.
+pub(crate) async fn list_contents(
+    context: &ControlContext,
+    client: &Arc<dyn RepositoryClient>,
+    request: ListBackupTargetContentsRequest,
+) -> Result<ListBackupTargetContentsResponse, ApiError> {
+    let view = context.view().await?;
+    let target = find(&view, &request.target)?;
+    let credentials = stored_credentials(&view, &target.name)?;
+
+    match contents::read(&**client, &view, target, credentials).await {
+        Ok(contents) => Ok(ListBackupTargetContentsResponse { contents: Some(contents) }),
+        Err(ReadError::Cluster(error)) => Err(error),
+        Err(error) => Err(ApiError::Conflict(format!("{}: {error}", target.url))),
+    }
 }
 
 pub(crate) async fn remove(

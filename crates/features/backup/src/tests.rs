@@ -17,7 +17,7 @@ use crate::{target, volume_backup};
 /// Adds the ready nodes `a`, `b` and `c`, and the backup target `s3`.
 async fn populate(context: &ControlContext) {
     add_nodes(context).await;
-    target::set(context, targets::create_request("s3")).await.unwrap();
+    targets::set(context, targets::create_request("s3")).await.unwrap();
 }
 
 async fn cluster() -> ControlContext {
@@ -60,7 +60,7 @@ async fn volumes_of_a_slot_move_and_are_canceled_together() {
 #[tokio::test]
 async fn backup_follows_the_policy_and_preempts_a_scheduled_verification() {
     let context = cluster().await;
-    target::set(&context, targets::create_request("other")).await.unwrap();
+    targets::set(&context, targets::create_request("other")).await.unwrap();
     add_volume(&context, "data").await;
     assert!(message(back_up(&context, "data").await).ends_with("expected one of other, s3"));
     let mount = "src=data,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.keep=3,\

@@ -20,13 +20,21 @@ pub fn stored_credentials<'v>(
 /// Returns the repository at `path` within a target, with the password derived for it. Fails if the
 /// target does not exist.
 pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupRepository, ApiError> {
-    let found = find(view, target)?;
-    let known_backups = known_backups(view, found, path).into();
-    let BackupTarget { url, region, ca_pem, is_local, .. } = found.clone();
-    let stored = stored_credentials(view, target)?;
+    repository_in(view, find(view, target)?, stored_credentials(view, target)?, path)
+}
 
-    let password = swarm_ca::repository_password(&stored.password, path);
-    let credentials = Some(BackupCredentials { password, ..stored.clone() });
+/// Like [`repository`], for a target that need not be stored yet.
+pub fn repository_in(
+    view: &View,
+    target: &BackupTarget,
+    credentials: &BackupCredentials,
+    path: &str,
+) -> Result<BackupRepository, ApiError> {
+    let known_backups = known_backups(view, target, path).into();
+    let BackupTarget { url, region, ca_pem, is_local, .. } = target.clone();
+
+    let password = swarm_ca::repository_password(&credentials.password, path);
+    let credentials = Some(BackupCredentials { password, ..credentials.clone() });
     let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
     Ok(BackupRepository {
         url,
@@ -37,7 +45,7 @@ pub fn repository(view: &View, target: &str, path: &str) -> Result<BackupReposit
         known_backups,
         is_local,
         owner: format!("{}.{:x}", cluster.id, cluster.recovery_id),
-        last_backup_at: last_backup_at(view, found, path).map(Into::into),
+        last_backup_at: last_backup_at(view, target, path).map(Into::into),
     })
 }
 

@@ -120,7 +120,7 @@ impl SnapshotScheduler {
     }
 }
 
-/// Writes a snapshot of `view` into `dir`, and returns its path.
+/// Writes a snapshot of `view` into `dir`, encrypted with the recovery key, and returns its path.
 pub async fn save_to(
     replica: &Replica,
     clock: &Clock,
@@ -130,6 +130,17 @@ pub async fn save_to(
     let key = ManagerKeys::from_view(&view)
         .and_then(|keys| keys.recovery_key)
         .ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
+    save_with_key(replica, clock, view, dir, key).await
+}
+
+/// Like [`save_to`], but encrypts the snapshot with `key`.
+pub async fn save_with_key(
+    replica: &Replica,
+    clock: &Clock,
+    view: View,
+    dir: PathBuf,
+    key: RecoveryKey,
+) -> Result<PathBuf, ArchiveError> {
     let metadata = replica.archive_meta(&view, clock.now());
 
     tokio::task::spawn_blocking(move || write_snapshot(&dir, &view, &metadata, &key))

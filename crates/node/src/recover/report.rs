@@ -5,7 +5,9 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use swarm_api::id::Id;
+use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_api::{Node, Volume};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState};
 
 use crate::args::RecoverArgs;
@@ -63,6 +65,35 @@ pub fn format_plan(
         path.to_string()
     };
     write_field(&mut text, "Into", &target);
+    text
+}
+
+/// Formats the steps that bring back the managed volumes. Returns an empty string if there are none.
+pub fn format_volume_steps(recovered: &RecoveredState, manager: &NewManager) -> String {
+    let mut volumes: Vec<&Volume> = recovered.view.all::<Volume>().collect();
+    volumes.retain(|volume| volume.node_id().is_some());
+    volumes.sort_by_key(|volume| volume.name());
+    if volumes.is_empty() {
+        return String::new();
+    }
+
+    let mut text = String::from("\nServices with volumes wait for the nodes and their data.\n");
+    let nodes: Vec<&Node> =
+        recovered.view.all::<Node>().filter(|node| node.id != manager.node_id).collect();
+    if !nodes.is_empty() {
+        text += "Start the nodes that still exist, and remove those that are lost:\n";
+    }
+    for node in nodes {
+        let _ = writeln!(text, "  swarmctl node rm --force {}  # {}", node.id, node.trusted_name());
+    }
+
+    text += "Restore the volumes of lost nodes from their backups:\n";
+    for volume in volumes {
+        let has_backup = volume.backup.as_ref().is_some_and(|status| status.last.is_some());
+        let note = if has_backup { "" } else { ", without a known backup" };
+        let name = volume.name();
+        let _ = writeln!(text, "  swarmctl volume restore {name}  # on {}{note}", volume.hostname);
+    }
     text
 }
 

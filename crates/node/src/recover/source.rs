@@ -18,8 +18,7 @@ pub fn read(args: &Args, local_state: &StateDir, options: &RecoverArgs) -> Resul
         let copy = TemporaryCopy::new(local_state);
         fs::create_dir(&copy.0)
             .with_context(|| format!("failed to create {}", copy.0.display()))?;
-        let file = target::download(args, options, &copy.0)?;
-        return read_snapshot(local_state, &file, options.key_file.as_deref());
+        return target::read(args, options, &copy.0);
     }
 
     let from = &options.from;

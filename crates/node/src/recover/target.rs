@@ -1,11 +1,12 @@
 //! Download of a cluster snapshot from a backup target.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use swarm_api::{BackupCredentials, BackupRepository};
 use swarm_backup::ProcessClient;
+use swarm_manager::snapshot::recovery::RecoveredState;
 use swarm_manager::snapshot::schedule;
 use swarm_spec::backup::{CLUSTER_REPOSITORY, Location};
 
@@ -17,8 +18,8 @@ pub fn is_selected(options: &RecoverArgs) -> bool {
     options.password_file.is_some() || options.from.to_string_lossy().starts_with("s3:")
 }
 
-/// Downloads the selected snapshot into the empty directory `dir`, and returns its path.
-pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBuf> {
+/// Downloads the selected snapshot into the empty directory `dir`, and reads it.
+pub fn read(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<RecoveredState> {
     let repository = repository(options)?;
     let client = ProcessClient::new(args.volume_program()?, args.node_name());
 
@@ -27,7 +28,8 @@ pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBu
     result.with_context(|| format!("failed to download a snapshot from {}", repository.url))?;
 
     let file = schedule::list(dir)?.pop().context("the backup contains no cluster snapshot")?;
-    Ok(file.path.into())
+    let key = swarm_ca::uploaded_snapshot_key(&repository.credentials.unwrap_or_default().password);
+    Ok(RecoveredState::from_snapshot(Path::new(&file.path), &key)?)
 }
 
 fn repository(options: &RecoverArgs) -> Result<BackupRepository> {

@@ -3,11 +3,23 @@
 
 use aws_lc_rs::hmac;
 
+use crate::RecoveryKey;
+
 /// Returns HMAC-SHA-256 of `repository`, the path within the target, in hexadecimal. The guide
 /// documents this derivation for use without a cluster, so it must not change.
 pub fn repository_password(target_password: &str, repository: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, target_password.as_bytes());
     hex::encode(hmac::sign(&key, repository.as_bytes()))
+}
+
+/// Returns the key of the cluster snapshots in a repository. It takes the place of the cluster's
+/// recovery key, which would be lost together with the cluster.
+pub fn uploaded_snapshot_key(repository_password: &str) -> RecoveryKey {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, repository_password.as_bytes());
+
+    let mut bytes = [0; 32];
+    bytes.copy_from_slice(hmac::sign(&key, b"cluster snapshot").as_ref());
+    RecoveryKey::new(bytes)
 }
 
 #[cfg(test)]

@@ -5,11 +5,26 @@ use std::path::Path;
 
 use futures::future::BoxFuture;
 use swarm_api::{Backup, BackupRepository};
-use swarm_backup::{AccessError, RepositoryClient};
+use swarm_backup::{AccessError, RepositoryClient, RepositoryError};
 
 use super::ExternalClient;
 
 impl RepositoryClient for ExternalClient {
+    fn list_volumes<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>> {
+        // The simulation has no volume data.
+        Box::pin(async move { Ok(Vec::new()) })
+    }
+
+    fn list_backups<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>> {
+        Box::pin(async move { Ok(self.0.external.lock().snapshots.clone()) })
+    }
+
     fn back_up<'a>(
         &'a self,
         _: &'a BackupRepository,

@@ -4,22 +4,25 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::BackupTarget;
 use swarm_api::id::random_id;
-use swarm_rpc::SetBackupTargetRequest;
+use swarm_rpc::{BackupTargetContents, SetBackupTargetRequest};
 use swarm_spec::backup::Location;
 
-use super::flags::TargetFlags;
+use super::flags::{CheckFlag, TargetFlags};
 use crate::client::{Client, call};
 use crate::output;
 
 /// Text below the options in the help.
 pub const AFTER_HELP: &str = "\
-    Without --password-file, a password is generated and printed once. S3 credentials default to \
-    AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.";
+    Without --password-file, a password is generated and printed once. A target that already has \
+    backups requires their password. S3 credentials default to AWS_ACCESS_KEY_ID and \
+    AWS_SECRET_ACCESS_KEY.";
 
 #[derive(Args, Debug)]
 pub struct CreateFlags {
     #[command(flatten)]
     settings: TargetFlags,
+    #[command(flatten)]
+    check: CheckFlag,
     /// Name of the target
     #[arg(value_name = "NAME")]
     name: String,
@@ -52,21 +55,49 @@ impl CreateFlags {
             generated_password = Some(credentials.password.clone());
         }
 
+        let uploads_snapshots = target.cluster_snapshots;
         let request = SetBackupTargetRequest {
             target: Some(target),
             credentials: Some(credentials),
             update: false,
+            skip_check: self.check.skip_check,
         };
-        call!(client, set_backup_target, request)?;
+        let reader = client.with_repository_timeout();
+        let contents = call!(reader, set_backup_target, request)?.contents.unwrap_or_default();
 
-        output::line(self.name)?;
+        let name = self.name;
+        output::line(&name)?;
         if let Some(password) = generated_password {
             output::line(format_args!("Password: {password}"))?;
             output::diagnostic(
-                "Store this password outside the cluster. It is not shown again, and if the \
-                 cluster is lost, the backups cannot be restored without it.",
+                "Store this password outside the cluster. It is not shown again. If the cluster is \
+                 lost, nothing in the target can be restored without it.",
             );
         }
+
+        describe_contents(&name, &contents);
+        if !uploads_snapshots && contents.cluster_snapshots.is_empty() {
+            output::diagnostic(format_args!(
+                "The target receives only volumes. To back up services and secrets too, run \
+                 'swarmctl backup-target update --cluster-snapshots {name}'."
+            ));
+        }
         Ok(())
+    }
+}
+
+/// Tells the user about the backups that a new target already has.
+fn describe_contents(name: &str, contents: &BackupTargetContents) {
+    if !contents.volumes.is_empty() {
+        output::diagnostic(format_args!(
+            "The target already has backups of volumes: see 'swarmctl backup-target ls {name}'. \
+             A volume starts empty until you run 'swarmctl volume restore VOLUME'."
+        ));
+    }
+    if !contents.cluster_snapshots.is_empty() {
+        output::diagnostic(
+            "The target already has snapshots of a cluster. To get its services and secrets back, \
+             see 'swarmctl cluster recover --help'.",
+        );
     }
 }

@@ -37,6 +37,14 @@ pub struct TargetFlags {
     local: Option<bool>,
 }
 
+// The option that skips the check of a target.
+#[derive(Args, Debug)]
+pub struct CheckFlag {
+    /// Do not check that the leader can read the target, and that the password opens its backups
+    #[arg(long)]
+    pub skip_check: bool,
+}
+
 impl TargetFlags {
     /// Applies the specified settings to `target` and returns the specified credentials.
     pub async fn apply_to(self, target: &mut BackupTarget) -> Result<BackupCredentials> {

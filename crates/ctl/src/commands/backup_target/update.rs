@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_rpc::SetBackupTargetRequest;
 
-use super::flags::TargetFlags;
+use super::flags::{CheckFlag, TargetFlags};
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::output;
@@ -16,6 +16,8 @@ pub struct UpdateFlags {
     url: Option<String>,
     #[command(flatten)]
     settings: TargetFlags,
+    #[command(flatten)]
+    check: CheckFlag,
     /// Name of the target
     #[arg(value_name = "BACKUP_TARGET")]
     name: String,
@@ -39,8 +41,14 @@ impl UpdateFlags {
         target.url = self.url.unwrap_or(target.url);
 
         let credentials = Some(self.settings.apply_to(&mut target).await?);
-        let request = SetBackupTargetRequest { target: Some(target), credentials, update: true };
-        call!(client, set_backup_target, request)?;
+        let request = SetBackupTargetRequest {
+            target: Some(target),
+            credentials,
+            update: true,
+            skip_check: self.check.skip_check,
+        };
+        let reader = client.with_repository_timeout();
+        call!(reader, set_backup_target, request)?;
         Ok(output::line(self.name)?)
     }
 }

@@ -44,8 +44,9 @@ pub struct RecoverFlags {
     /// daemon's configuration file, or /var/lib/swarmd)
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Path to the recovery key or unlock key (default: prompt if required)
-    #[arg(long, value_name = "FILE")]
+    /// Path to the recovery key of a snapshot file, or the unlock key of a state directory
+    /// (default: prompt if required)
+    #[arg(long, value_name = "FILE", conflicts_with = "password_file")]
     key_file: Option<PathBuf>,
     /// Node hostname (default: the system hostname)
     #[arg(long, value_name = "NAME")]

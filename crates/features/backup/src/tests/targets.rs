@@ -1,6 +1,76 @@
 //! Backup targets and their credentials.
 
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use swarm_volume::job::{ErrorKind, JobError};
+
 use super::*;
+use crate::{AccessError, RepositoryClient, RepositoryError};
+
+const USED_URL: &str = "s3:host/used";
+const UNREACHABLE_URL: &str = "s3:host/unreachable";
+
+/// Read-only storage in which [`USED_URL`] has an unfinished repository and one with a backup, for
+/// the password `password`. All other reachable targets are empty.
+struct Storage;
+
+impl RepositoryClient for Storage {
+    fn list_volumes<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>> {
+        Box::pin(async move {
+            match repository.url.as_str() {
+                UNREACHABLE_URL => Err("connection refused".into()),
+                USED_URL => Ok(vec!["begun".into(), "data".into()]),
+                _ => Ok(Vec::new()),
+            }
+        })
+    }
+
+    fn list_backups<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>> {
+        Box::pin(async move {
+            if repository.url != USED_URL || repository.path != "volumes/data" {
+                return Ok(Vec::new());
+            }
+
+            let password = swarm_ca::repository_password("password", &repository.path);
+            if repository.credentials.as_ref().unwrap().password != password {
+                return Err(JobError::new(ErrorKind::WrongPassword, "wrong password").into());
+            }
+            Ok(vec![Backup { id: "aa1".into(), ..Backup::default() }])
+        })
+    }
+
+    fn back_up<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: &'a Path,
+    ) -> BoxFuture<'a, Result<Backup, AccessError>> {
+        panic!("a check must not write to the target")
+    }
+
+    fn forget<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: u32,
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
+        panic!("a check must not write to the target")
+    }
+}
+
+pub async fn set(
+    context: &ControlContext,
+    request: SetBackupTargetRequest,
+) -> Result<SetBackupTargetResponse, ApiError> {
+    let client: Arc<dyn RepositoryClient> = Arc::new(Storage);
+    target::set(context, &client, request).await
+}
 
 pub fn create_request(name: &str) -> SetBackupTargetRequest {
     let target =
@@ -10,14 +80,54 @@ pub fn create_request(name: &str) -> SetBackupTargetRequest {
         access_key_id: "key".into(),
         secret_access_key: "secret".into(),
     };
-    SetBackupTargetRequest { target: Some(target), credentials: Some(credentials), update: false }
+    SetBackupTargetRequest {
+        target: Some(target),
+        credentials: Some(credentials),
+        ..Default::default()
+    }
+}
+
+fn request_at(url: &str, password: &str) -> SetBackupTargetRequest {
+    let mut request = create_request("new");
+    request.target.as_mut().unwrap().url = url.into();
+    request.credentials.as_mut().unwrap().password = password.into();
+    request
+}
+
+#[tokio::test]
+async fn target_with_backups_accepts_only_their_password() {
+    let context = cluster().await;
+    let version = context.store.view().version();
+    let error = message(set(&context, request_at(USED_URL, "generated")).await);
+    assert!(error.contains("--password-file"), "{error}");
+    assert_eq!(context.store.view().version(), version);
+
+    let created = set(&context, request_at(USED_URL, "password")).await.unwrap();
+    assert_eq!(created.contents.unwrap().volumes, ["begun", "data"]);
+
+    let update = SetBackupTargetRequest { update: true, ..request_at(USED_URL, "changed") };
+    assert!(message(set(&context, update).await).contains("does not open"));
+}
+
+#[tokio::test]
+async fn unreachable_target_is_stored_only_on_request() {
+    let context = cluster().await;
+    let request = request_at(UNREACHABLE_URL, "password");
+    let error = message(set(&context, request.clone()).await);
+    assert!(error.contains("connection refused") && error.contains("--skip-check"), "{error}");
+
+    set(&context, SetBackupTargetRequest { skip_check: true, ..request.clone() }).await.unwrap();
+
+    let mut update = SetBackupTargetRequest { update: true, ..request };
+    update.target.as_mut().unwrap().cluster_snapshots = true;
+    set(&context, update).await.unwrap();
 }
 
 #[tokio::test]
 async fn credentials_survive_updates_and_are_not_returned() {
     let context = cluster().await;
     let update = SetBackupTargetRequest { credentials: None, update: true, ..create_request("s3") };
-    target::set(&context, update).await.unwrap();
+    set(&context, update).await.unwrap();
     let rotation = UpdateClusterRequest {
         rotate_data_key: true,
         rotate_recovery_key: true,
@@ -48,7 +158,7 @@ async fn rejects_invalid_targets() {
     for (change, expected) in cases {
         let mut request = create_request("new");
         change(request.target.as_mut().unwrap(), request.credentials.as_mut().unwrap());
-        let error = message(target::set(&context, request).await);
+        let error = message(set(&context, request).await);
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use swarm_backup::{BackupReader, RepositoryClient};
+use swarm_backup::{BackupReader, RepositoryClient, RepositoryError};
 use swarm_control::image_query::ImageQuery;
 use swarm_notifications::{SendError, WebhookSender};
 use swarm_registry::ImageRegistry;
@@ -95,6 +95,17 @@ impl ScannerHost for Offline {
 }
 
 impl RepositoryClient for Offline {
+    fn list_volumes<'a>(&'a self, _: &'a BackupRepository) -> BoxFuture<'a, Outcome<Vec<String>>> {
+        Box::pin(async move { fail() })
+    }
+
+    fn list_backups<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>> {
+        Box::pin(async move { Err(std::io::Error::other("offline").into()) })
+    }
+
     fn back_up<'a>(
         &'a self,
         _: &'a BackupRepository,

@@ -193,7 +193,11 @@ fn backup_target() -> SetBackupTargetRequest {
     let target =
         BackupTarget { name: "s3".into(), url: "s3:host/bucket".into(), ..Default::default() };
     let credentials = BackupCredentials { password: "password".into(), ..Default::default() };
-    SetBackupTargetRequest { target: Some(target), credentials: Some(credentials), update: false }
+    SetBackupTargetRequest {
+        target: Some(target),
+        credentials: Some(credentials),
+        ..Default::default()
+    }
 }
 
 fn registry() -> CreateRegistryRequest {

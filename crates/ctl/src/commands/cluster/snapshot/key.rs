@@ -43,7 +43,9 @@ async fn fetch_key(client: &Client) -> Result<String> {
 /// Prints the key with usage instructions.
 pub async fn print_key(client: &Client) -> Result<()> {
     let key = fetch_key(client).await?;
-    output::line("The following recovery key is required to read snapshots of this cluster:\n")?;
+    output::line(
+        "The following recovery key is required to read snapshot files of this cluster:\n",
+    )?;
     output::line(format_args!("    {key}\n"))?;
     Ok(output::line(
         "Please remember to store this key in a password manager, separately from the \

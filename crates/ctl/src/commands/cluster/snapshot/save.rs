@@ -20,8 +20,8 @@ pub struct SaveFlags {
     /// Do not display the recovery key
     #[arg(short, long)]
     quiet: bool,
-    /// Save the snapshot to a backup target instead of a file
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "force"])]
+    /// Save the snapshot to a backup target instead of a file. The target's password opens it
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "force", "quiet"])]
     target: Option<String>,
     /// Output file
     #[arg(value_name = "FILE", required_unless_present = "target")]
@@ -29,14 +29,14 @@ pub struct SaveFlags {
 }
 
 impl SaveFlags {
-    /// Saves the cluster state, including all acknowledged changes, encrypted with the recovery
-    /// key.
+    /// Saves the cluster state, including all acknowledged changes. A file is encrypted with the
+    /// recovery key, and an upload with the password of its target.
     pub async fn run(self, client: &Client) -> Result<()> {
-        match self.target {
-            Some(target) => upload(client, target).await?,
-            None => save(client, &self.file.context("FILE is required")?, self.force).await?,
+        if let Some(target) = self.target {
+            return upload(client, target).await;
         }
 
+        save(client, &self.file.context("FILE is required")?, self.force).await?;
         if self.quiet {
             return Ok(());
         }
