@@ -23,6 +23,7 @@ fn leave_the_stack_running_on_docker() {
             unsupported_option_is_a_blocker,
             lack_of_disk_space_is_a_blocker,
             ambiguous_volume_needs_a_choice,
+            unmanaged_volume_with_the_same_name_is_a_blocker,
             move_is_undone_if_tasks_are_not_ready,
             change_on_docker_stops_the_move,
             change_on_docker_is_reported_after_the_move,
@@ -31,6 +32,7 @@ fn leave_the_stack_running_on_docker() {
             undo_respects_the_constraints_on_docker,
             removed_placeholder_is_restored,
             node_that_is_down_is_a_blocker,
+            locked_docker_manager_is_named,
         ]
     );
 }
@@ -116,6 +118,18 @@ fn ambiguous_volume_needs_a_choice(hosts: &Hosts) {
     hosts.migrate("apply --volume copies=m3 ambiguous").ok();
     hosts.run("timeout 60 swarmctl service scale ambiguous=1").ok();
     assert_eq!(hosts.run("swarmctl exec ambiguous ls /data").ok(), "m3");
+}
+
+fn unmanaged_volume_with_the_same_name_is_a_blocker(hosts: &Hosts) {
+    create_service(hosts, "taken", "--constraint node.hostname==m3 --mount src=taken,dst=/data");
+    hosts.run_on("m3", "swarmctl volume create taken").ok();
+    hosts.wait_on("m1", "swarmctl volume ls -q | grep -x taken");
+
+    let remedy = "swarmctl volume rm --node m3 taken";
+    assert_blocked(hosts, "taken", remedy);
+    hosts.run(remedy).ok();
+    eventually("the name is free", || output_of(hosts.migrate("plan taken")));
+    hosts.run("docker service rm taken").ok();
 }
 
 fn count_starts(hosts: &Hosts, side: Side) -> usize {
@@ -260,4 +274,12 @@ fn node_that_is_down_is_a_blocker(hosts: &Hosts) {
     hosts.wait_on("m1", "docker node inspect --format '{{.Status.State}}' m3 | grep -x down");
     hosts.wait_on("m1", "docker service ps pinned | grep Pending");
     assert_blocked(hosts, "pinned", "m3");
+}
+
+fn locked_docker_manager_is_named(hosts: &Hosts) {
+    hosts.run("docker swarm update --autolock").ok();
+    hosts.kill_dockerd("m1");
+    hosts.start_dockerd("m1");
+
+    assert_contains(&hosts.migrate("plan").failure(), "run 'docker swarm unlock'");
 }

@@ -95,6 +95,12 @@ pub(crate) async fn discover(context: &ControlContext) -> StepResult<Option<Vec<
     let mut manager_error = None;
     for (node, result) in nodes.into_iter().zip(results) {
         match result {
+            Ok(host) if host.docker.is_locked && host.is_manager() => {
+                manager_error = Some(Incomplete::Unavailable(format!(
+                    "Docker on node {} is locked: run 'docker swarm unlock' there",
+                    host.name()
+                )));
+            }
             Ok(host) if host.docker.docker_node_id.is_empty() => {}
             Ok(host) => hosts.push(host),
             Err(error) if node.role() == NodeRole::Manager => manager_error = Some(error),

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{MigratedService, Secret, StackMigration, TaskState, Volume};
+use swarm_api::{MigratedService, Node, Secret, StackMigration, TaskState, Volume};
+use swarm_control::volume::lookup::is_tracked;
 use swarm_control::{ControlContext, dry_run};
 use swarm_docker_source::{
     AnonymousVolume, AssessedStack, Assessment, Docker, SourceService, Target,
@@ -172,6 +174,12 @@ fn check_volumes(view: &View, stack: &mut AssessedStack) {
         }
     }
 
+    // After an earlier attempt, an unmanaged volume can be the migration's own. Only its node can
+    // tell, and checks that before the copy.
+    if migration_id.is_none() {
+        check_unmanaged_volumes(view, stack);
+    }
+
     let mut scattered = Vec::new();
     for service in stack.services.iter().filter(|service| !volumes::is_global(service)) {
         if volumes::docker_nodes(&stack.volumes, service).len() > 1 {
@@ -183,6 +191,23 @@ fn check_volumes(view: &View, stack: &mut AssessedStack) {
                        data after an undo";
         let remedy = "split it into one service per node, or move it with a backup and a restore";
         add_finding(stack, Kind::Blocker, object, message.into(), remedy);
+    }
+}
+
+/// Blocks a stack with a volume whose name is taken on the node that would receive the copy.
+fn check_unmanaged_volumes(view: &View, stack: &mut AssessedStack) {
+    for volume in stack.volumes.clone() {
+        let name = &volume.name;
+        let Some(node) = view.get::<Node>(Id::new(&volume.node_id)) else { continue };
+        if !node.volumes.iter().any(|local| local.name == *name && !is_tracked(view, local)) {
+            continue;
+        }
+
+        let host = node.trusted_name();
+        let message = format!("swarmd on node {host} has another volume with that name");
+        let remedy =
+            format!("if its data is not needed, run 'swarmctl volume rm --node {host} {name}'");
+        add_finding(stack, Kind::Blocker, format!("volume {name}"), message, &remedy);
     }
 }
 

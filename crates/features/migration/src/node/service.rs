@@ -88,6 +88,7 @@ impl NodeMigration for NodeMigrationService {
         Ok(Response::new(DockerHost {
             docker_node_id: swarm.node_id,
             is_docker_manager: swarm.control_available,
+            is_locked: swarm.local_node_state == "locked",
             available_bytes: self.available_bytes().await?,
         }))
     }

@@ -133,7 +133,7 @@ fn may_run_on_several_nodes(view: &View, service: &Service) -> bool {
 
 /// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending
 /// deletion.
-pub(super) fn is_tracked(view: &View, copy: &LocalVolume) -> bool {
+pub fn is_tracked(view: &View, copy: &LocalVolume) -> bool {
     copy.volume_id().is_some_and(|id| view.get_including_deleted(id).is_some())
 }
 
