@@ -72,8 +72,9 @@ impl NodeControl for NodeService {
         } else if let Some(member) = self.membership.member().await {
             describe_member(&mut info, &member).await;
         } else if host.cancel.is_cancelled() {
-            info.set_state(LocalState::Error);
-            info.error = STOPPING.into();
+            // The daemon may be restarting. Clients retry if they get no information, whereas any
+            // state that they could get here would tell them to give up.
+            return Err(Status::unavailable(STOPPING));
         }
 
         Ok(Response::new(info))
