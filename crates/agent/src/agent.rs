@@ -203,7 +203,8 @@ impl Agent {
             unknown_names: Default::default(),
         }));
         volumes.set_trials(executor.trials());
-        let host_shutdown = HostShutdown::new(session.clone(), status_queue.clone());
+        let host_shutdown =
+            HostShutdown::new(session.clone(), assignments.clone(), status_queue.clone());
         let gate = host_shutdown.gate.clone();
         let worker = Worker::restore(
             executor.clone(),
@@ -254,6 +255,7 @@ impl Agent {
             assignments: assignments_sender,
             lease_renewals,
             shutting_down: host_shutdown.announced.clone(),
+            daemon_stopping: host_shutdown.daemon_stop_announced.clone(),
         };
         if let Some(reason) = session_config.machine.stored_rejection() {
             session_config.publish_rejection(reason);

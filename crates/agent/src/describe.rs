@@ -152,6 +152,7 @@ impl NodeInfo {
             cdi_devices: Vec::new(),
             firewall_blocks: Vec::new(),
             shutting_down: false,
+            daemon_stopping: false,
             http_proxy_error: String::new(),
             client_addrs: self.client_addrs.clone(),
             client_ports: self.client_ports.clone(),

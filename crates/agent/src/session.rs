@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use swarm_api::time::{timestamp, to_std_or};
-use swarm_api::{DiskPressure, NodeDescription, ProblemReport};
+use swarm_api::{DiskPressure, Node, NodeDescription, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::node::REPORT_INTERVAL;
 use swarm_rpc::dispatcher_client::DispatcherClient;
@@ -32,7 +32,6 @@ use self::retry::{BACKOFF, ManagerPicker};
 use self::status_reporter::report_statuses;
 use crate::assignment::Assignments;
 use crate::doctor::Doctor;
-use crate::host_shutdown;
 use crate::http_proxy::HttpProxy;
 use crate::machine::LocalMachine;
 use crate::networks::Networks;
@@ -59,7 +58,7 @@ const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(10);
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
 /// Heartbeat period used until the managers specify one.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// Heartbeat period during a host shutdown, until the managers have recorded it. They store at most
+/// Heartbeat period while an absence is announced, until the managers have recorded it. They store at most
 /// one change per second, so they may discard the first announcement.
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(500);
 
@@ -89,6 +88,8 @@ pub struct SessionConfig {
     pub lease_renewals: watch::Sender<Option<Renewal>>,
     /// Canceled when the host starts to shut down.
     pub shutting_down: CancellationToken,
+    /// Canceled when the daemon is about to stop, if the managers must know that.
+    pub daemon_stopping: CancellationToken,
 }
 
 impl SessionConfig {
@@ -106,20 +107,21 @@ impl SessionConfig {
         let description = self.executor.describe().await;
         NodeDescription {
             shutting_down: self.shutting_down.is_cancelled(),
+            daemon_stopping: self.daemon_stopping.is_cancelled(),
             http_proxy_error: self.http_proxy.error().borrow().clone().unwrap_or_default(),
             ..description
         }
     }
 
-    /// Resolves when a heartbeat must announce a host shutdown: as soon as the shutdown begins, and
-    /// then every `ANNOUNCE_PERIOD` until the managers have recorded it.
-    async fn announcement_due(&self) {
-        if !self.shutting_down.is_cancelled() {
-            return self.shutting_down.cancelled().await;
+    /// Resolves when a heartbeat must announce an event: as soon as `event` is canceled, and then
+    /// every `ANNOUNCE_PERIOD` until the managers have recorded it.
+    async fn announcement_due(&self, event: &CancellationToken, is_recorded: fn(&Node) -> bool) {
+        if !event.is_cancelled() {
+            return event.cancelled().await;
         }
 
         sleep(ANNOUNCE_PERIOD).await;
-        if host_shutdown::is_recorded(&self.state.borrow()) {
+        if self.state.borrow().node().is_some_and(is_recorded) {
             std::future::pending::<()>().await;
         }
     }
@@ -213,6 +215,7 @@ async fn run_session(
         machine: Some(config.machine.describe()),
         is_clone: config.machine.is_clone(),
         seen_version: config.machine.seen_version(),
+        is_first: config.state.borrow().message.is_none(),
     };
     let mut messages = with_timeout(CALL_TIMEOUT, client.session(request)).await?.into_inner();
     let first = with_timeout(CALL_TIMEOUT, next_message(&mut messages)).await?;
@@ -341,7 +344,12 @@ async fn send_heartbeats(
             Ok(()) = labels.changed() => Trigger::DescriptionChanged,
             Ok(()) = plugins.changed() => Trigger::DescriptionChanged,
             Ok(()) = proxy_error.changed() => Trigger::DescriptionChanged,
-            () = config.announcement_due() => Trigger::DescriptionChanged,
+            () = config.announcement_due(&config.shutting_down, Node::is_shutting_down) => {
+                Trigger::DescriptionChanged
+            }
+            () = config.announcement_due(&config.daemon_stopping, Node::is_daemon_stopping) => {
+                Trigger::DescriptionChanged
+            }
         };
         let has_description_changed = trigger == Trigger::DescriptionChanged;
 

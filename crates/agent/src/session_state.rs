@@ -57,6 +57,11 @@ pub struct Connection {
 }
 
 impl SessionState {
+    /// Returns this node as the managers last described it.
+    pub fn node(&self) -> Option<&Node> {
+        self.message.as_ref()?.node.as_ref()
+    }
+
     /// Returns the first API client in the latest session message that matches the predicate,
     /// unless the node has had no session for five minutes.
     pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::generated::{
-    Backup, BackupConsistency, CopyRef, InventoryStatus, Node, NodeAvailability, RecentNode,
-    RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding, VolumeOperation,
-    VolumeOperationKind, VolumePhase, VolumeStage,
+    Backup, BackupConsistency, CopyRef, InventoryStatus, LastPass, Node, NodeAvailability,
+    RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
+    VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
@@ -178,6 +178,12 @@ impl Volume {
             standby.node_id == node_id
                 && [standby.generation, standby.spare_generation].contains(&generation)
         })
+    }
+
+    /// Returns whether a failover loses nothing, because a host shutdown has updated the standby
+    /// copy after the last write.
+    pub fn has_up_to_date_standby(&self) -> bool {
+        self.standby.as_ref().is_some_and(|standby| standby.last_pass() == LastPass::Succeeded)
     }
 
     /// Turns the standby copy, if any, into an outdated one.

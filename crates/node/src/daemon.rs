@@ -45,14 +45,26 @@ const LOCAL_SERVICES: [&str; 4] = [
     "/swarm.v1.Signatures/",
 ];
 
-/// Runs the daemon until it is canceled or a fatal error occurs.
+/// Runs the daemon until `stop` is canceled or a fatal error occurs.
 pub async fn run(
     args: Args,
     config: RunningConfig,
     hangups: Signal,
     budgets: Budgets,
-    cancel: CancellationToken,
+    stop: CancellationToken,
 ) -> Result<()> {
+    // A request to stop cancels the components at once only during the startup. Later, the daemon
+    // needs them to notify the managers first.
+    let cancel = CancellationToken::new();
+    let startup_interrupt = tokio::spawn({
+        let stop = stop.clone();
+        let cancel = cancel.clone();
+        async move {
+            stop.cancelled().await;
+            cancel.cancel();
+        }
+    });
+
     let host = Arc::new(Host::open(args, config, budgets, cancel.clone()).await?);
 
     let socket_file = socket_path(&host.args.host)?;
@@ -104,6 +116,7 @@ pub async fn run(
         cancel.clone(),
     ));
 
+    startup_interrupt.abort();
     tracing::info!(socket = %socket_file.display(), "swarmd started");
     service_manager::notify_ready();
     tokio::spawn(service_manager::run_watchdog(host.engine.clone()));
@@ -116,11 +129,16 @@ pub async fn run(
     // Run until the daemon is asked to stop or a component fails.
     let mut fatal = host.fatal_error.subscribe();
     let fatal_error = tokio::select! {
-        () = cancel.cancelled() => None,
+        () = stop.cancelled() => None,
         Ok(reason) = fatal.wait_for(Option::is_some) => reason.clone(),
     };
 
     service_manager::notify_stopping();
+    if fatal_error.is_none()
+        && let Some(member) = membership.try_member()
+    {
+        member.agent().host_shutdown().announce_daemon_stop().await;
+    }
     cancel.cancel();
 
     // Containers keep running without the daemon, and may have a Docker API socket mounted.

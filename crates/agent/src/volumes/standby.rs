@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::time::to_nanos;
-use swarm_api::{Standby, VolumeStage};
+use swarm_api::{LastPass, Standby, VolumeStage};
 use swarm_disk::Level;
+use swarm_engine::WaitCondition;
 use swarm_engine::volume::{CopyId, ScratchDir, StandbyRecord};
 use swarm_rpc::VolumeChunk;
 use swarm_volume::job::{Command, Event, Job, JobError};
@@ -64,6 +65,10 @@ pub async fn send(
     incoming: Streaming<VolumeChunk>,
     superseded: CancellationToken,
 ) -> Result<Chunks, Status> {
+    if standby_of(&operation).is_ok_and(|standby| standby.last_pass() == LastPass::Running) {
+        wait_until_unused(&operation).await;
+    }
+
     let source = operation.current_data_dir().await.map_err(to_status)?;
     let clone = begin_pass(&operation, &source).await.map_err(to_status)?;
     // A clone no longer changes, so it is sent like the volume of a move whose tasks have stopped.
@@ -78,6 +83,18 @@ pub async fn send(
     let operation = Arc::new(operation);
     let job = supervise(operation.clone(), worker, clone);
     Ok(source::serve(operation, job, socket, incoming, superseded))
+}
+
+/// Waits until no running container uses the volume. The managers start the last pass when the tasks
+/// have stopped, but a host shutdown stops standalone containers after that.
+async fn wait_until_unused(operation: &Operation) {
+    let engine = &operation.context.engine;
+    for container in engine.running_containers_using(operation.name()) {
+        // An error means that the container has been removed.
+        if let Ok(exit) = engine.wait_for(&container.id, WaitCondition::NotRunning) {
+            let _ = exit.await;
+        }
+    }
 }
 
 /// Records that the pass is being served, and clones the volume if its filesystem has reflinks.

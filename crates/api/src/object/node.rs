@@ -98,6 +98,12 @@ impl Node {
         self.description.as_ref().is_some_and(|description| description.shutting_down)
     }
 
+    /// Returns whether the node has reported a stop of its daemon, and has not registered again
+    /// since.
+    pub fn is_daemon_stopping(&self) -> bool {
+        self.description.as_ref().is_some_and(|description| description.daemon_stopping)
+    }
+
     /// Returns the configured role. The managers change the actual `role` to match once doing so is
     /// safe.
     pub fn desired_role(&self) -> NodeRole {

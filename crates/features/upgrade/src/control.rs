@@ -188,6 +188,7 @@ async fn start(
         from_version: checked.from_version,
         to_version: checked.to_version,
         snapshot: save_snapshot(context, snapshots).await?,
+        started_at: Some(context.clock.now().into()),
         ..ClusterUpgrade::default()
     };
     let write = context.write_idempotent(|tx| {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use swarm_access::error::call_peer;
 use swarm_api::id::{Id, random_id};
 use swarm_api::time::UnixTime;
-use swarm_api::{Cluster, ClusterUpgrade, Node, NodeInstall, UpgradeState};
+use swarm_api::{Cluster, ClusterUpgrade, Node, NodeInstall, Task, UpgradeState};
 use swarm_control::ControlContext;
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -76,7 +76,8 @@ impl Controller for Rollout {
         let updated = if upgrade.installs.is_empty() {
             let skipped = self.skipped.lock().clone();
             let has_autolock = view.cluster().is_some_and(plan::has_autolock);
-            let circumstances = Circumstances { stalled_for, skipped, has_autolock };
+            let failed_over = plan::failed_over_volumes(view.all(), &upgrade);
+            let circumstances = Circumstances { stalled_for, skipped, has_autolock, failed_over };
             self.take_step(&upgrade, plan::next_step(&upgrade, &members, &circumstances)).await?
         } else {
             self.poll_batch(&view, &upgrade, &members, stalled_for).await
@@ -317,15 +318,15 @@ impl Subject<'_> {
 
         // A reboot ends all tasks, whichever version runs afterward.
         let was_interrupted = response.job.as_ref().is_some_and(|job| job.starts > 1);
-        if !was_interrupted && let Some(task_id) = self.find_failed_task() {
-            return Err(format!("task {task_id} failed when the daemon restarted"));
+        if !was_interrupted && let Some(task) = self.find_failed_task() {
+            return Err(health::describe_failure(task));
         }
         remote::check_traffic(channel, self.view, self.node, self.peers).await
     }
 
-    fn find_failed_task(&self) -> Option<String> {
+    fn find_failed_task(&self) -> Option<&Task> {
         let started_at = self.install.started_at.map_or(UnixTime::EPOCH, UnixTime::from);
         let mut tasks = self.view.tasks_by_node(Id::new(&self.node.id));
-        tasks.find(|task| health::has_failed_since(task, started_at)).map(|task| task.id.clone())
+        tasks.find(|task| health::has_failed_since(task, started_at))
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_api::time::UnixTime;
-use swarm_api::{PeerPath, Task, TaskState};
+use swarm_api::{PeerPath, Task, TaskState, TerminationReason};
 
 use crate::plan::{Member, abbreviate};
 
@@ -20,7 +20,8 @@ pub(crate) fn is_conclusive(is_healthy: bool, lasted: Duration) -> bool {
     lasted >= if is_healthy { SETTLE_TIME } else { UNHEALTHY_TIMEOUT }
 }
 
-/// Returns whether `task` had been stable, and was killed or lost since an install `started_at`.
+/// Returns whether `task` has lost its lease since an install `started_at`, or had been stable and
+/// was killed or lost.
 pub(crate) fn has_failed_since(task: &Task, started_at: UnixTime) -> bool {
     // These times come from the leader's clock, unlike the one in the status.
     let meta = task.meta.unwrap_or_default();
@@ -31,10 +32,25 @@ pub(crate) fn has_failed_since(task: &Task, started_at: UnixTime) -> bool {
     let container = task.status.as_ref().and_then(|status| status.container.as_ref());
     let has_exited = container.is_some_and(|container| (1..128).contains(&container.exit_code));
 
+    let was_stable = started_at.saturating_duration_since(created_at) >= STABLE_AGE;
+
     task.state() == TaskState::Failed
-        && !has_exited
         && updated_at >= started_at
-        && started_at.saturating_duration_since(created_at) >= STABLE_AGE
+        && (has_lost_lease(task) || (was_stable && !has_exited))
+}
+
+/// Describes a task for which [`has_failed_since`] is true.
+pub(crate) fn describe_failure(task: &Task) -> String {
+    let name = task.slot_name();
+    if has_lost_lease(task) {
+        return format!("the daemon took so long to restart that the singleton {name} was stopped");
+    }
+    format!("task {name} failed when the daemon restarted")
+}
+
+fn has_lost_lease(task: &Task) -> bool {
+    let reason = task.status.as_ref().map(|status| status.termination_reason());
+    reason == Some(TerminationReason::LeaseExpired)
 }
 
 /// Checks the result of a probe of one network. `peers` are the other nodes on the network that
@@ -82,6 +98,21 @@ mod tests {
         assert!(!counts(TaskState::Failed, 1, 0, 1001));
         assert!(!counts(TaskState::Complete, 137, 0, 1001));
         assert!(!counts(TaskState::Shutdown, 137, 0, 1001));
+    }
+
+    #[test]
+    fn expired_lease_counts_at_any_age() {
+        let meta = Meta {
+            created_at: Some(at(990).into()),
+            updated_at: Some(at(1020).into()),
+            ..Meta::default()
+        };
+        let mut status = TaskStatus { state: TaskState::Failed.into(), ..TaskStatus::default() };
+        status.set_termination_reason(TerminationReason::LeaseExpired);
+        let task = Task { meta: Some(meta), status: Some(status), ..Task::default() };
+
+        assert!(has_failed_since(&task, at(1000)));
+        assert!(!has_failed_since(&task, at(1030)));
     }
 
     #[test]

@@ -10,9 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
+use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_api::version::{InvalidVersion, MinorVersion, VersionError};
 use swarm_api::{
-    Cluster, ClusterUpgrade, ManagerStatus, Node, NodeInstall, NodeRole, Reachability, UpgradeState,
+    Cluster, ClusterUpgrade, ManagerStatus, Node, NodeInstall, NodeRole, Reachability,
+    UpgradeState, Volume, VolumeOperationKind, VolumePhase,
 };
 use swarm_raft_store::View;
 use swarm_release::Version;
@@ -237,6 +240,29 @@ pub(crate) struct Circumstances {
     /// The errors of the workers that have failed to roll back, by node ID.
     pub skipped: BTreeMap<String, String>,
     pub has_autolock: bool,
+    /// The result of [`failed_over_volumes`].
+    pub failed_over: Vec<String>,
+}
+
+/// Returns the names of the volumes that have failed over since the upgrade started.
+pub(crate) fn failed_over_volumes<'v>(
+    volumes: impl Iterator<Item = &'v Volume>,
+    upgrade: &ClusterUpgrade,
+) -> Vec<String> {
+    let started_at = upgrade.started_at.map_or(UnixTime::MAX, UnixTime::from);
+
+    let mut names = Vec::new();
+    for volume in volumes {
+        let has_failed_over = volume.history.iter().any(|operation| {
+            operation.kind() == VolumeOperationKind::Failover
+                && operation.phase() == VolumePhase::Succeeded
+                && operation.phase_changed_at.map(UnixTime::from) >= Some(started_at)
+        });
+        if has_failed_over {
+            names.push(volume.name().to_owned());
+        }
+    }
+    names
 }
 
 /// Returns the next step.
@@ -245,9 +271,16 @@ pub(crate) fn next_step(
     members: &[Member],
     circumstances: &Circumstances,
 ) -> Step {
-    let Circumstances { stalled_for, skipped, has_autolock } = circumstances;
+    let Circumstances { stalled_for, skipped, has_autolock, failed_over } = circumstances;
     if !upgrade.error.is_empty() {
         return Step::Fail(upgrade.error.clone());
+    }
+    // A rollback continues, because the new version may be what has caused the failover.
+    if !failed_over.is_empty() && !upgrade.is_rollback {
+        let names = abbreviate(failed_over, ", ");
+        return Step::Fail(format!(
+            "volume {names} failed over during the upgrade; see 'swarmctl doctor' for lost writes"
+        ));
     }
 
     // One worker must not keep the managers on a bad release, so its error is reported last.

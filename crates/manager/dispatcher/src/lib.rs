@@ -354,14 +354,13 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let request = request.into_inner();
         let admitted = machine::admit(shared, &node_id, &request, remote).await?;
 
-        let description = request.description;
         // Open the session first; otherwise the node could be marked down right after registering
         // as ready. The node sends no heartbeats before the first message, and if it gives up on a
         // slow registration, it needs time for another attempt.
         let grace = liveness::registration_timeout(&shared.store.view());
         let session = shared.sessions.open(&node_id, remote, &shared.leadership_lost, grace);
         let registration = async {
-            register::register(shared, &session, description.as_ref(), admitted.as_ref()).await?;
+            register::register(shared, &session, &request, admitted.as_ref()).await?;
             cluster_revert::check(shared, &node_id, request.seen_version).await?;
             Ok::<(), ApiError>(())
         };

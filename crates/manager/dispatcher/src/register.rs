@@ -9,7 +9,7 @@ use swarm_api::{DiskPressure, Node, NodeDescription, NodeRole, NodeState, NodeTl
 use swarm_identity::ca::{issuing_digest, trusted_roots};
 use swarm_identity::hostname;
 use swarm_raft_store::{Transaction, View};
-use swarm_rpc::{ManagerPeer, SessionMessage};
+use swarm_rpc::{ManagerPeer, SessionMessage, SessionRequest};
 
 use super::Shared;
 use super::liveness::{heartbeat_period, set_state};
@@ -27,9 +27,10 @@ const NO_MESSAGE: &str = "";
 pub(super) async fn register(
     shared: &Shared,
     session: &Session,
-    description: Option<&NodeDescription>,
+    request: &SessionRequest,
     admitted: Option<&Admitted>,
 ) -> Result<(), ApiError> {
+    let description = request.description.as_ref();
     if let Some(description) = description {
         validate_node::check(description)?;
     }
@@ -66,7 +67,7 @@ pub(super) async fn register(
             AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
         let Some(conflict) = conflict else {
-            accept_registration(tx, &node, session, description, admitted, now)?;
+            accept_registration(tx, &node, session, request, admitted, now)?;
             return Ok(Registration::Accepted);
         };
 
@@ -78,7 +79,7 @@ pub(super) async fn register(
             set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
             tx.update(other)?;
         }
-        accept_registration(tx, &node, session, description, admitted, now)?;
+        accept_registration(tx, &node, session, request, admitted, now)?;
         Ok(Registration::Replaced(conflict.node_id))
     });
 
@@ -175,7 +176,7 @@ fn accept_registration(
     tx: &mut Transaction,
     node: &Node,
     session: &Session,
-    description: Option<&NodeDescription>,
+    request: &SessionRequest,
     admitted: Option<&Admitted>,
     now: UnixTime,
 ) -> Result<(), ApiError> {
@@ -186,8 +187,11 @@ fn accept_registration(
             mark_volumes_reverted(tx, node.id())?;
         }
     }
-    if let Some(description) = description {
+    if let Some(description) = &request.description {
         updated.description = Some(sanitize_description(description, node));
+    }
+    if request.is_first {
+        updated.status.get_or_insert_default().daemon_started_at = Some(now.into());
     }
     // Other nodes that lose their claim to the hostname must be written too.
     let previous_owners = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);

@@ -23,6 +23,7 @@
 //! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
+//!   `planned_absence` determines when a failover must wait for the volume's node instead.
 //! - `recovery` determines the nodes to wait for after a recovery of the cluster.
 //! - `returned_node` finds the volumes of a node that has joined again, or was reverted.
 //! - `retry` derives delays from the history of operations.
@@ -34,6 +35,7 @@ pub(crate) mod binding;
 mod copies;
 pub mod failover;
 mod operation;
+pub mod planned_absence;
 pub mod recovery;
 pub(crate) mod replace;
 mod retry;
@@ -97,9 +99,11 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     } else {
         String::new()
     };
-    let options = format!(
-        "run {alternative}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
-    );
+    let options = advice_to_wait(volume).unwrap_or_else(|| {
+        format!(
+            "run {alternative}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
+        )
+    });
 
     if volume.node_id().is_none() {
         if !volume.conflicts.is_empty() {
@@ -196,6 +200,13 @@ pub fn rejoin_remedy(view: &View, volume: &Volume) -> Option<String> {
     } else {
         None
     }
+}
+
+/// Returns the advice for an unavailable volume whose failover or restore has already started.
+pub fn advice_to_wait(volume: &Volume) -> Option<String> {
+    let kind = volume.operation.as_ref()?.kind();
+    let is_repair = matches!(kind, VolumeOperationKind::Failover | VolumeOperationKind::Restore);
+    is_repair.then(|| format!("let the {} finish", kind.noun()))
 }
 
 fn conflict_message(view: &View, volume: &Volume) -> String {

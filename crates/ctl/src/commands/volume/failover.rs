@@ -57,8 +57,16 @@ impl FailoverFlags {
 
 /// Describes the writes that a failover loses, or returns `None` if there is no standby copy.
 fn describe_loss(summary: &VolumeSummary, now: SystemTime) -> Option<String> {
-    let standby = summary.volume.as_ref()?.standby.as_ref()?;
+    let volume = summary.volume.as_ref()?;
+    let standby = volume.standby.as_ref()?;
     let captured_at = Some(standby.captured_at.as_ref()?);
+
+    if volume.has_up_to_date_standby() {
+        return Some(format!(
+            "The standby copy of volume {} has all writes. Its tasks will restart on node {}",
+            summary.name, standby.hostname
+        ));
+    }
 
     Some(format!(
         "Writes to volume {} since {} ({}) will be lost. Its tasks will restart on node {}, and \

@@ -1,6 +1,6 @@
 //! Tests of the planner. A node's name gives its role: `l` leader, `f` follower, `w` worker.
 
-use swarm_api::ClusterSpec;
+use swarm_api::{Annotations, ClusterSpec, VolumeOperation};
 
 use super::*;
 
@@ -189,6 +189,35 @@ fn rollback_of_a_running_upgrade_outlasts_its_installs() {
     assert_eq!(rollback.installs.len(), 1);
     finish_install(&mut rollback, &install, &Err("crashed".into()));
     assert_eq!(step(&rollback, "l+ w1"), Step::Install(ids("l")));
+}
+
+#[test]
+fn failover_stops_an_upgrade_but_not_a_rollback() {
+    let at = |seconds| UnixTime::EPOCH + Duration::from_secs(seconds);
+    let volume = |name: &str, phase: VolumePhase, ended_at: UnixTime| {
+        let kind = VolumeOperationKind::Failover.into();
+        let mut volume = Volume {
+            annotations: Some(Annotations { name: name.into(), ..Annotations::default() }),
+            operation: Some(VolumeOperation { kind, ..VolumeOperation::default() }),
+            ..Volume::default()
+        };
+        volume.end_operation(phase, "", ended_at);
+        volume
+    };
+    let volumes = [
+        volume("earlier", VolumePhase::Succeeded, at(99)),
+        volume("canceled", VolumePhase::Canceled, at(101)),
+        volume("db", VolumePhase::Succeeded, at(101)),
+    ];
+    let upgrade = ClusterUpgrade { started_at: Some(at(100).into()), ..upgrade() };
+    let failed_over = failed_over_volumes(volumes.iter(), &upgrade);
+    let circumstances = Circumstances { failed_over, ..Circumstances::default() };
+
+    for members in ["l+ w1", "l+ w1+"] {
+        let step = next_step(&upgrade, &nodes(members), &circumstances);
+        assert!(matches!(step, Step::Fail(error) if error.starts_with("volume db failed over")));
+    }
+    assert_eq!(next_step(&reversed(), &nodes("l+ w1+"), &circumstances), Step::Install(ids("w1")));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use swarm_api::{
     VolumeOperationKind, VolumePhase,
 };
 use swarm_orchestrator::volume::returned_node::reverted_owner;
-use swarm_orchestrator::volume::{failover, rejoin_remedy, unavailable_reason};
+use swarm_orchestrator::volume::{advice_to_wait, failover, rejoin_remedy, unavailable_reason};
 use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -130,6 +130,8 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
             "start or admit the nodes that have not reconnected, remove the lost ones, and set the \
              label {UNCONFIRMED_RECOVERY_LABEL} to false if a node has it"
         )
+    } else if let Some(advice) = advice_to_wait(volume) {
+        format!("{alternative}{advice}")
     } else if failover::is_advisable(view, volume) {
         format!("{alternative}run 'swarmctl volume failover {name}'")
     } else if copies::has_alternative(view, volume) {

@@ -7,7 +7,9 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{EventType, Node, Standby, Volume, VolumeOperation, VolumeOperationKind, duration};
-use swarm_orchestrator::volume::failover::{check_fencing, failed_attempt, standby_copy};
+use swarm_orchestrator::volume::failover::{
+    check_fencing, describe_loss, failed_attempt, standby_copy,
+};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{FailoverVolumeRequest, VolumeOperationResponse};
@@ -65,7 +67,7 @@ fn start(
 
     let node_id = Id::new(&standby.node_id);
     let operation = VolumeOperation {
-        reason: format!("at most {} of writes are lost", format_age(age(standby, now))),
+        reason: describe_loss(&volume, age(standby, now)),
         ..operation::new(operation_id, VolumeOperationKind::Failover, node_id, now)
     };
     operation::start(tx, volume, operation, now)
@@ -92,11 +94,6 @@ fn age(standby: &Standby, now: UnixTime) -> Duration {
     now.saturating_duration_since(standby.captured_at.as_ref().map_or(now, UnixTime::from))
 }
 
-/// Rounds up to seconds, because the result is presented as an upper bound.
-fn format_age(age: Duration) -> String {
-    duration::format(Duration::from_secs(age.as_secs() + 1))
-}
-
 /// Reports standby copies that do not protect their volume, and the copies that failovers have left.
 pub struct StandbyCopies;
 
@@ -107,31 +104,55 @@ impl Check<View> for StandbyCopies {
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for volume in view.all::<Volume>() {
-            let name = volume.name();
             if let Some((kind, cause)) = problem(view, volume, now) {
                 let remedy = "resolve the cause, and check the age in 'swarmctl volume ls'";
                 report.add(kind, Object::of(volume), cause, remedy);
             }
 
-            // The latest copy identifies the failover, so that each one is notified.
-            let earlier = volume.retained.iter().filter(|copy| copy.generation < volume.generation);
-            let mut kept = earlier.filter(|copy| copy.is_kept && !copy.expired);
-            if let Some(copy) = kept.rfind(|copy| view.get::<Node>(copy.node_id()).is_some()) {
-                let host = view.get::<Node>(copy.node_id()).map_or("", Node::trusted_name);
-                let cause = format!(
-                    "node {host} has a copy that may have writes that a failover or revert has lost"
-                );
-                let remedy = format!(
-                    "find it with 'swarmctl volume copies {name}', and run 'swarmctl volume \
-                     discard {name} COPY' once its last writes are not needed, or 'swarmctl volume \
-                     promote {name} COPY' to return to it if you trust that node"
-                );
-                report
-                    .add(&VOLUME_FAILED_OVER, Object::of(volume), cause, remedy)
-                    .occurrence(copy.generation);
-            }
+            check_kept_copies(view, volume, report);
         }
     }
+}
+
+/// Reports all copies that have writes which the current copy lacks, as one problem.
+fn check_kept_copies(view: &View, volume: &Volume, report: &mut Report) {
+    let mut hosts = Vec::new();
+    let mut latest_generation = 0;
+    for copy in &volume.retained {
+        let is_earlier = copy.generation < volume.generation;
+        if is_earlier
+            && copy.is_kept
+            && !copy.expired
+            && let Some(node) = view.get::<Node>(copy.node_id())
+        {
+            hosts.push(node.trusted_name());
+            latest_generation = copy.generation;
+        }
+    }
+
+    let cause = match hosts[..] {
+        [] => return,
+        [host] => {
+            format!(
+                "node {host} has a copy that may have writes that a failover or revert has lost"
+            )
+        }
+        _ => format!(
+            "{} copies, on the nodes {}, may each have writes that a failover or revert has lost",
+            hosts.len(),
+            hosts.join(", ")
+        ),
+    };
+    let name = volume.name();
+    let remedy = format!(
+        "see 'swarmctl volume copies {name}'; run 'swarmctl volume discard {name} COPY' for each \
+         kept copy whose last writes are not needed, or 'swarmctl volume promote {name} COPY' to \
+         return to a copy on a node that you trust"
+    );
+    // The latest copy identifies the failover, so that each one is notified.
+    report
+        .add(&VOLUME_FAILED_OVER, Object::of(volume), cause, remedy)
+        .occurrence(latest_generation);
 }
 
 /// Returns the kind and the cause of the problem of the volume's standby copy, if it has one.
@@ -151,7 +172,8 @@ pub(super) fn problem(
     let first_pass = standby.pass.as_ref().and_then(|pass| pass.started_at);
     let max_loss = to_std_or(standby.max_loss.as_ref(), Duration::MAX);
     let since = standby.captured_at.or(first_pass).map(UnixTime::from);
-    if since.is_some_and(|since| now.saturating_duration_since(since) > max_loss) {
+    let is_old = since.is_some_and(|since| now.saturating_duration_since(since) > max_loss);
+    if is_old && !volume.has_up_to_date_standby() {
         let limit = duration::format(max_loss);
         let detail = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
         let cause = format!("no pass has completed within its max-loss of {limit}{detail}");
@@ -173,11 +195,26 @@ fn failure(view: &View, standby: &Standby) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::NodeState;
     use swarm_api::time::to_proto;
+    use swarm_api::{NodeState, RetainedCopy};
     use swarm_orchestrator::testing::World;
 
     use super::*;
+
+    #[test]
+    fn every_kept_copy_is_reported() {
+        let world = World::new(&["a", "b", "c"]);
+        let kept = |node: &str, generation| RetainedCopy {
+            is_kept: true,
+            ..RetainedCopy::new(node.into(), generation, world.now)
+        };
+        let retained = vec![kept("a", 1), kept("b", 4), kept("c", 7)];
+        world.create(Volume { id: "data".into(), generation: 10, retained, ..Volume::default() });
+
+        let problems = StandbyCopies.problems(&world.store.view(), world.now);
+        assert_eq!(problems.len(), 1);
+        assert!(problems[0].cause.starts_with("3 copies, on the nodes a, b, c,"), "{problems:?}");
+    }
 
     #[test]
     fn lost_standby_node_is_notified_once_the_copy_exceeds_its_max_loss() {

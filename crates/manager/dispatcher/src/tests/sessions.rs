@@ -180,6 +180,20 @@ async fn session_opens_before_node_is_marked_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_first_session_of_a_daemon_records_its_start() {
+    let world = World::new(&["a"]);
+    let leader = start_dispatcher(&world.store);
+    let started_at = || world.get_node("a").status.unwrap().daemon_started_at;
+
+    let _agent = leader.open_session("a").await;
+    assert_eq!(started_at(), None);
+
+    let request = request_from("a", SessionRequest { is_first: true, ..SessionRequest::default() });
+    let _session = leader.dispatcher.session(request).await.unwrap();
+    assert!(started_at().is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn heartbeat_restores_ready_state() {
     let mut world = World::new(&["a"]);
     world.run_passes();

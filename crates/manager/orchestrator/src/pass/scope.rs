@@ -76,6 +76,9 @@ impl Scope {
                     && old.stack_policies == cluster.stack_policies
             });
             self.full |= !is_unchanged;
+            // A failover may be waiting for the upgrade of a node to end.
+            self.all_volumes |=
+                change.old().is_some_and(|old: &Cluster| old.upgrade != cluster.upgrade);
         } else if let Some(volume) = change.object::<Volume>() {
             if change.action != Action::Updated || affects_tasks(volume, change.old()) {
                 self.add_volume(volume.id());
@@ -159,6 +162,10 @@ impl Scope {
             self.nodes.insert(node_id.to_owned());
         }
         self.retry_waiting |= frees_resources;
+        // The last standby pass of a host shutdown waits for the volume's tasks to stop.
+        if frees_resources {
+            self.volumes.extend(task.volumes.iter().map(|binding| binding.volume_id().to_owned()));
+        }
 
         // A stateful task that has started restores the disruption budget, which preemption needs.
         let has_started = task.state() == TaskState::Running

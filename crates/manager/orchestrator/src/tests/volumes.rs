@@ -14,6 +14,7 @@ mod model;
 mod moves;
 mod operations;
 mod placement;
+mod planned;
 mod property;
 mod sharing;
 mod standby;

@@ -14,6 +14,7 @@ use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 
 use super::binding::sharing_services;
+use super::planned_absence::{self, PlannedAbsence};
 use super::{set_owner, standby, unavailable_reason};
 use crate::lease::{LEASE_DURATION, is_singleton};
 use crate::orchestrate::clock_skew::timeout_start;
@@ -47,6 +48,11 @@ pub enum Obstacle {
     UnknownAge,
     #[error("node {host} is drained for maintenance")]
     Maintenance { host: String },
+    #[error(
+        "node {host} {absence}; wait for the node, or run 'swarmctl volume failover {volume}' to \
+         give up its last writes"
+    )]
+    Planned { volume: String, host: String, absence: PlannedAbsence },
     #[error("most nodes failed at once, so the managers may be the ones that are isolated")]
     MassFailure,
     #[error("a user has canceled it")]
@@ -161,7 +167,7 @@ pub(super) fn start_automatic(
     }
 
     let checked = check_earlier_attempt(pass, volume, since, wakeup)
-        .and_then(|()| check_automatic(pass, volume, since, max_loss));
+        .and_then(|()| check_automatic(pass, volume, since, max_loss, wakeup));
     let Some(standby) = volume.standby.as_deref_mut() else { return };
     let loss = match checked {
         Ok(loss) => loss,
@@ -174,7 +180,7 @@ pub(super) fn start_automatic(
     standby.error.clear();
     let node_id = standby.node_id.clone();
     let host = &volume.hostname;
-    let reason = format!("node {host} is down; at most {} of writes are lost", format_loss(loss));
+    let reason = format!("node {host} is down; {}", describe_loss(volume, loss));
     volume.operation = Some(VolumeOperation {
         id: pass.new_id(),
         kind: VolumeOperationKind::Failover.into(),
@@ -217,6 +223,7 @@ fn check_automatic(
     volume: &Volume,
     down_since: UnixTime,
     max_loss: Duration,
+    wakeup: &mut WakeupTime,
 ) -> Result<Duration, Obstacle> {
     let standby = standby_copy(pass.view, volume)?;
     check_fencing(pass.view, volume)?;
@@ -230,8 +237,12 @@ fn check_automatic(
     if owner.is_some_and(Node::is_in_maintenance) {
         return Err(Obstacle::Maintenance { host: volume.hostname.clone() });
     }
+    check_unplanned(pass, volume, wakeup)?;
     if owner.is_some_and(Node::is_eviction_paused) {
         return Err(Obstacle::MassFailure);
+    }
+    if volume.has_up_to_date_standby() {
+        return Ok(Duration::ZERO);
     }
 
     // Passes start only while the node is ready, so a later capture time means that the clock has
@@ -248,6 +259,25 @@ fn check_automatic(
         return Err(Obstacle::ExceedsMaxLoss { loss: format_loss(loss), limit });
     }
     Ok(loss)
+}
+
+/// Fails if the failover would lose writes, although the volume's node is expected to return.
+pub(super) fn check_unplanned(
+    pass: &Pass<'_>,
+    volume: &Volume,
+    wakeup: &mut WakeupTime,
+) -> Result<(), Obstacle> {
+    let Some(absence) = planned_absence::find(pass, volume, wakeup) else { return Ok(()) };
+    let host = volume.hostname.clone();
+    Err(Obstacle::Planned { volume: volume.name().to_owned(), host, absence })
+}
+
+/// Describes the cost of a failover whose standby copy may lack the writes of the period `loss`.
+pub fn describe_loss(volume: &Volume, loss: Duration) -> String {
+    if volume.has_up_to_date_standby() {
+        return "no writes are lost".to_owned();
+    }
+    format!("at most {} of writes are lost", format_loss(loss))
 }
 
 /// Formats an upper bound, so the value is rounded up to the next second.
@@ -290,7 +320,7 @@ pub(super) fn wake_when_fenced(pass: &Pass<'_>, volume: &Volume, wakeup: &mut Wa
     }
 }
 
-/// Promotes the standby copy, and keeps the current one for the writes that only it has.
+/// Promotes the standby copy, and keeps the current one if it may have writes that no other has.
 pub(super) fn commit(pass: &Pass<'_>, volume: &mut Volume, operation: &VolumeOperation) {
     let source = volume.standby.as_ref().map(|standby| CopyRef {
         node_id: standby.node_id.clone(),
@@ -298,11 +328,13 @@ pub(super) fn commit(pass: &Pass<'_>, volume: &mut Volume, operation: &VolumeOpe
         generation: standby.generation,
     });
     let previous_node_id = volume.node_id.clone();
+    let is_lossy = !volume.has_up_to_date_standby();
 
     volume.retire_all_copies(pass.now);
     // Only the user can tell whether the lost writes matter, so that copy never expires.
     for copy in &mut volume.retained {
-        copy.is_kept |= copy.node_id == previous_node_id && copy.generation == volume.generation;
+        let is_previous = copy.node_id == previous_node_id && copy.generation == volume.generation;
+        copy.is_kept |= is_previous && is_lossy;
     }
 
     set_owner(pass, volume, operation.node_id());

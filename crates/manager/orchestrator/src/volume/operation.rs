@@ -77,6 +77,8 @@ enum Failure {
     NodeDraining { host: String },
     #[error("the disk of node {host} is full: free some space, and fail over again")]
     DiskFull { host: String },
+    #[error(transparent)]
+    Failover(failover::Obstacle),
     #[error("volume {volume} is missing from node {host}")]
     SourceMissing { volume: String, host: String },
     #[error("volume {volume} has conflicting copies")]
@@ -134,7 +136,7 @@ impl Operation {
             }
         }
 
-        let step = match self.outcome(pass) {
+        let step = match self.outcome(pass, wakeup) {
             Some(step) => step,
             None if self.is_finalizing() => self.check_deadline(pass, wakeup),
             None => self.prepare(pass, wakeup),
@@ -180,7 +182,7 @@ impl Operation {
 
     /// Returns the step that ends the operation because of its reports or the state of its nodes,
     /// if any.
-    fn outcome(&self, pass: &Pass<'_>) -> Option<Step> {
+    fn outcome(&self, pass: &Pass<'_>, wakeup: &mut WakeupTime) -> Option<Step> {
         if let Some(failed) = self.states().find(|state| state.stage() == VolumeStage::Failed) {
             let failure = match &failed.progress {
                 Some(progress) if !progress.error.is_empty() => {
@@ -221,6 +223,15 @@ impl Operation {
             return Some(Step::Fail(Failure::DiskFull {
                 host: hostname(pass, node_id).to_owned(),
             }));
+        }
+        // In a power cut, the volume's node can go off a few seconds before the managers. They then
+        // boot with a failover that has already started.
+        if kind == Kind::Failover && self.state.automatic {
+            for volume in &self.volumes {
+                if let Err(obstacle) = failover::check_unplanned(pass, volume, wakeup) {
+                    return Some(Step::Fail(Failure::Failover(obstacle)));
+                }
+            }
         }
         if kind == Kind::Failover && self.volumes.iter().any(|v| !failover::is_fenced(pass, v)) {
             return None;

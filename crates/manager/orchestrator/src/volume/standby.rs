@@ -7,7 +7,7 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
-    Node, NodeAvailability, Service, Standby, Volume, VolumeCondition, VolumeOperation,
+    LastPass, Node, NodeAvailability, Service, Standby, Volume, VolumeCondition, VolumeOperation,
     VolumeOperationKind, VolumeStage,
 };
 use swarm_scheduler::matches_placement;
@@ -16,7 +16,7 @@ use swarm_spec::volume::standby::{self, StandbyPolicy};
 use swarm_throttle::Backoff;
 
 use super::binding::sharing_services;
-use super::{failover, unavailable_reason};
+use super::{failover, replace, unavailable_reason};
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -43,13 +43,16 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     let is_source_usable = replacing_operation(&volume).is_none()
         && volume.condition() == VolumeCondition::Present
         && unavailable_reason(pass.view, &volume).is_none();
+    reset_last_pass(pass, &mut volume);
     end_pass(pass, &mut volume, is_source_usable);
 
     // Unless the current copy is usable, the standby copy may be all that is left. It then stays,
     // whatever the policy and the placement say.
     match policy {
         Some(policy) if is_source_usable => {
+            clear_failover_obstacle(&mut volume);
             place(pass, &mut volume, wakeup);
+            start_last_pass(pass, &mut volume);
             schedule_pass(pass, &mut volume, policy, wakeup);
         }
         Some(policy) if policy.has_automatic_failover => {
@@ -59,6 +62,9 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         Some(_) | None => {}
     }
 
+    if !is_source_usable {
+        skip_last_pass(pass, &mut volume);
+    }
     failover::wake_when_fenced(pass, &volume, wakeup);
     pass.put_volume(volume);
 }
@@ -75,11 +81,62 @@ fn declared_policy(pass: &Pass<'_>, volume: &Volume) -> Option<StandbyPolicy> {
     None
 }
 
+/// Removes the reason why no failover has started, once the volume's node is back. The only other
+/// errors are a failed pass and the lack of a standby node.
+fn clear_failover_obstacle(volume: &mut Volume) {
+    if let Some(standby) = volume.standby.as_deref_mut()
+        && standby.failures == 0
+        && !standby.node_id.is_empty()
+    {
+        standby.error.clear();
+    }
+}
+
+/// Forgets the last pass once the volume's node has booted again, because tasks can then write.
+fn reset_last_pass(pass: &Pass<'_>, volume: &mut Volume) {
+    let has_returned = pass.owner_of(volume).is_some_and(|owner| !owner.is_shutting_down());
+    if has_returned && let Some(standby) = volume.standby.as_deref_mut() {
+        standby.set_last_pass(LastPass::NotDue);
+    }
+}
+
+/// Starts the last pass once a host shutdown has stopped the volume's tasks. It replaces a pass in
+/// progress, which may have read the files before the last write.
+fn start_last_pass(pass: &mut Pass<'_>, volume: &mut Volume) {
+    if !is_last_pass_pending(pass, volume) || !replace::current_users(pass, volume).is_empty() {
+        return;
+    }
+    let Some(standby) = volume.standby.as_deref_mut() else { return };
+
+    if pass.node(Id::new(&standby.node_id)).is_some_and(Node::is_ready) {
+        start_pass(pass, standby);
+        standby.set_last_pass(LastPass::Running);
+    } else {
+        standby.set_last_pass(LastPass::Failed);
+    }
+}
+
+/// Tells a node that is shutting down not to wait for a last pass.
+fn skip_last_pass(pass: &Pass<'_>, volume: &mut Volume) {
+    if is_last_pass_pending(pass, volume)
+        && let Some(standby) = volume.standby.as_deref_mut()
+    {
+        standby.set_last_pass(LastPass::Failed);
+    }
+}
+
+/// Returns whether the volume's node is shutting down, and the last pass has not started.
+fn is_last_pass_pending(pass: &Pass<'_>, volume: &Volume) -> bool {
+    pass.owner_of(volume).is_some_and(Node::is_shutting_down)
+        && volume.standby.as_ref().is_some_and(|standby| standby.last_pass() == LastPass::NotDue)
+}
+
 /// Records the result of the pass in progress, or drops the pass if it cannot continue.
 fn end_pass(pass: &Pass<'_>, volume: &mut Volume, is_source_usable: bool) {
     let Some(standby) = volume.standby.as_deref_mut() else { return };
     let Some(operation) = &standby.pass else { return };
     let is_node_up = pass.node(operation.node_id()).is_some_and(|node| !node.is_down());
+    let has_finished = operation.stage() == VolumeStage::Finished;
 
     match &operation.progress {
         Some(progress) if progress.stage() == VolumeStage::Finished => {
@@ -99,6 +156,9 @@ fn end_pass(pass: &Pass<'_>, volume: &mut Volume, is_source_usable: bool) {
         _ => {}
     }
 
+    if standby.last_pass() == LastPass::Running {
+        standby.set_last_pass(if has_finished { LastPass::Succeeded } else { LastPass::Failed });
+    }
     standby.pass = None;
     standby.attempted_at = Some(pass.now.into());
 }
@@ -160,14 +220,15 @@ fn load(pass: &Pass<'_>, node: &Node) -> usize {
     volumes.filter(has_copy).count()
 }
 
-/// Starts a pass if one is due and both nodes are ready.
+/// Starts a regular pass if one is due and both nodes are ready.
 fn schedule_pass(
     pass: &mut Pass<'_>,
     volume: &mut Volume,
     policy: StandbyPolicy,
     wakeup: &mut WakeupTime,
 ) {
-    let is_source_ready = pass.owner_of(volume).is_some_and(Node::is_ready);
+    let is_source_ready =
+        pass.owner_of(volume).is_some_and(|owner| owner.is_ready() && !owner.is_shutting_down());
     let Some(standby) = volume.standby.as_deref_mut() else { return };
     standby.max_loss = Some(to_proto(policy.max_loss));
 
@@ -189,6 +250,10 @@ fn schedule_pass(
         }
     }
 
+    start_pass(pass, standby);
+}
+
+fn start_pass(pass: &mut Pass<'_>, standby: &mut Standby) {
     standby.pass = Some(VolumeOperation {
         id: pass.new_id(),
         kind: VolumeOperationKind::Standby.into(),

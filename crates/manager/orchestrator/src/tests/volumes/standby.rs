@@ -5,9 +5,10 @@ use swarm_api::{DiskPressure, Standby};
 
 use super::*;
 use crate::volume::failover::{Obstacle, check_fencing};
+use crate::volume::unavailable_reason;
 
 /// Returns a cluster in which `db` runs on `a`, and has just completed a standby copy on `b`.
-fn world_with_standby(failover: &'static str) -> World {
+pub(super) fn world_with_standby(failover: &'static str) -> World {
     let mut world = world_with_db(|spec| set_standby(spec, failover));
     world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Present));
     world.converge();
@@ -17,7 +18,7 @@ fn world_with_standby(failover: &'static str) -> World {
     world
 }
 
-fn standby(world: &World) -> Standby {
+pub(super) fn standby(world: &World) -> Standby {
     *world.volume("data").standby.unwrap()
 }
 
@@ -91,6 +92,16 @@ fn automatic_failover_waits_for_the_lease_and_keeps_the_old_copy() {
     let kept: Vec<_> = retained.iter().filter(|copy| !copy.expired).collect();
     assert!(matches!(kept[..], [copy] if copy.node_id == "a" && copy.generation == 1), "{kept:?}");
     world.assert_runs_on("db", "b");
+}
+
+#[test]
+fn running_failover_replaces_the_other_remedies() {
+    let mut world = world_with_standby("auto");
+    world.set_node_state("a", NodeState::NodeDown);
+    world.advance_secs(5);
+
+    let reason = unavailable_reason(&world.store.view(), &world.volume("data")).unwrap();
+    assert!(reason.ends_with("wait for the node, or let the failover finish"), "{reason}");
 }
 
 #[test]
