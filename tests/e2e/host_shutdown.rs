@@ -35,7 +35,7 @@ fn take_events(cluster: &Cluster, node: &str, count: usize) -> Vec<String> {
     events
 }
 
-fn shutdown_command(cluster: &Cluster, node: &str) -> Command {
+pub fn shutdown_command(cluster: &Cluster, node: &str) -> Command {
     let mut command = cluster.lab().command(node, binary("swarmd").to_str().unwrap()).unwrap();
     // Opening the engine prepares the parent cgroup, which must not be created outside the lab.
     let parent = cluster.lab().host_cgroup(node);

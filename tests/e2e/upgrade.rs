@@ -1,7 +1,7 @@
 //! `cluster upgrade` on hosts that have installed the tar archive, without systemd.
 
 mod qualification;
-mod releases;
+pub mod releases;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -4,6 +4,7 @@ mod backups;
 mod database;
 mod moves;
 mod placement;
+mod planned;
 mod recipes;
 mod standby;
 

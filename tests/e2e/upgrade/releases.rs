@@ -78,6 +78,13 @@ impl Releases {
         self.write("working", &self.new_version, &self.exec_new(), &self.key)
     }
 
+    /// Returns a release whose daemon does not start on a host for as long as the directory `holds`
+    /// has a file with the name of that host.
+    pub fn slow(&self, holds: &Path) -> PathBuf {
+        let wait = format!("while [ -e '{}'/$HOSTNAME ]; do sleep 0.2; done", holds.display());
+        self.write("slow", &self.new_version, &format!("{wait}\n{}", self.exec_new()), &self.key)
+    }
+
     /// Returns a release with the signature of a key that no node trusts.
     pub fn forged(&self) -> PathBuf {
         self.write("forged", &self.new_version, &self.exec_new(), &TemporaryKey::generate())
