@@ -220,8 +220,9 @@ fn pulls_survive_the_registry_faults_that_docker_survives() {
 #[ignore = "needs root, curl, proxy-peers, python3, traefik"]
 fn routes_forward_what_nginx_or_traefik_forwards() {
     let cluster = Cluster::with_busybox(1, 0);
-    // The script opens the task's port from outside, so the task cannot be awaited by that port.
-    cluster.create_idle("app", "--label swarm.ready-ports=none --route http://app.test:8080");
+    // The script opens the task's port from outside, and must receive only its own requests.
+    cluster
+        .create_idle("app", "--container-label swarm.ready-path=none --route http://app.test:8080");
     let task = cluster.wait_container("app", "m1");
 
     let mut command = script("proxies.py");

@@ -1,11 +1,10 @@
 //! Deployments report their real outcome, and failing applications are explained.
 
-use std::process::Command;
 use std::time::Duration;
 
 use support::{
-    Cluster, GitServer, Outcome, Registry, busybox, cases, eventually, eventually_within,
-    under_route_load, workspace,
+    Cluster, GitServer, Outcome, Registry, busybox, cases, eventually, eventually_within, fetch,
+    under_route_load,
 };
 use tempfile::TempDir;
 
@@ -59,14 +58,13 @@ fn web(image: &str, script: &str, ready_timeout: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs root, docker-registry, flask, git, gunicorn, psycopg2"]
+#[ignore = "needs root, docker-registry, git"]
 fn deployments_and_applications_report_their_failures() {
     cases!(
         Fixture::new(),
         [
             release_must_listen_and_rollback_skips_failures,
             release_must_listen_on_internal_ports,
-            release_must_accept_connections,
             release_must_serve_the_requests_of_its_routes,
             followed_stack_uses_a_private_registry_and_reports_a_failed_commit,
             doctor_names_each_fault_once,
@@ -75,7 +73,7 @@ fn deployments_and_applications_report_their_failures() {
 }
 
 fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
-    f.release("httpd -p 9090; httpd -f -p 80", "2m").ok();
+    f.release("httpd -f -p 80", "2m").ok();
     eventually("the port is served", || {
         let outcome = f.ctl("doctor shop");
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stdout) }
@@ -85,7 +83,7 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
 
     let error = f.release("echo only localhost; httpd -f -p 127.0.0.1:80", "1s").failure();
     assert!(error.contains("it listens on 127.0.0.1:80"), "{error}");
-    assert!(error.contains("| only localhost") && error.contains("0.0.0.0:80"), "{error}");
+    assert!(error.contains("| only localhost") && error.contains("listen on 0.0.0.0"), "{error}");
     assert_eq!(serving(), first);
     assert_eq!(f.ctl("stack ls --format '{{.Result}}'").ok(), "rolled back");
     assert!(f.ctl("doctor").stdout.contains("stack shop: revision 2 rolled back"));
@@ -93,9 +91,7 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     assert_eq!(f.ctl("service logs --until 1h shop_web").ok(), "");
 
     // The start takes longer than a task waits for a port that may be unused.
-    let slow = f.release("sleep 7; httpd -f -p 80", "2m");
-    assert!(slow.stderr.contains("does not listen on the internal port 9090"), "{}", slow.stderr);
-    slow.ok();
+    f.release("sleep 7; httpd -f -p 80", "2m").ok();
     f.ctl("stack rollback -q shop").ok();
     let history = f.ctl("stack history --format '{{.Action}}: {{.Result}}' shop").ok();
     assert_eq!(
@@ -141,20 +137,18 @@ fn release_must_listen_on_internal_ports(f: &Fixture) {
         f.deploy("db", "-q", &backends(script, labels, ready_timeout))
     };
     release("httpd -f -p 5432", "", "2m").ok();
-    // A task is ready only when its node has reported the ports that the label names.
+    // With the label, the task waits for its port, so the next update knows that it listens.
     release("httpd -f -p 5432", "swarm.ready-ports=5432", "2m").ok();
 
     let Outcome { code, stderr: error, .. } = release("httpd -f -p 127.0.0.1:5432", "", "1s");
     assert_eq!(code, Some(1), "{error}");
     for name in ["db_overlay.1", "db_host.1", "db_joined.1"] {
         let line = error.lines().find(|line| line.contains(name)).unwrap_or_default();
-        assert!(line.contains("port 5432 accepted no connections"), "{error}");
-        assert!(line.contains("set the container label swarm.ready-ports"), "{error}");
+        assert!(line.contains("is not ready: it listens on no port"), "{error}");
     }
 
-    let moved = release("httpd -f -p 6432", "", "2m");
-    assert!(moved.stderr.contains("not listen on the internal port 5432"), "{}", moved.stderr);
-    moved.ok();
+    // Any port counts, so a release may move it.
+    release("httpd -f -p 6432", "", "2m").ok();
     let history = f.ctl("service history --format '{{.Author}} {{.Duration}}' db_host").ok();
     let newest = history.lines().next().unwrap_or_default();
     assert!(!newest.starts_with(' ') && newest.ends_with('s'), "{history}");
@@ -165,67 +159,103 @@ fn release_must_listen_on_internal_ports(f: &Fixture) {
     f.ctl("stack rm db").ok();
 }
 
-/// Returns a Compose file in which Gunicorn loads an application that first runs the Python code
-/// `startup`. The master process opens the port before that.
-fn gunicorn(startup: &str, ready_timeout: &str) -> String {
-    format!(
-        r#"services:
-  web:
-    image: flask:test
-    command: [gunicorn, --bind, "0.0.0.0:80", --chdir, /tmp, --timeout, "0", "app:app"]
-    configs: [{{source: app, target: /tmp/app.py}}]
-    stop_signal: KILL
+/// Seven applications, whose version is `$V`. Version 2 of `deaf` and `error` is broken.
+const APPLICATIONS: &str = r#"
+x-task: &task
+  image: busybox
+  stop_signal: KILL
+  environment: {V: "VERSION"}
+  deploy:
+    update_config: {order: stop-first, monitor: 0s, x-ready-timeout: 2s}
+x-rollback: &rollback
+  update_config: {order: stop-first, failure_action: rollback, monitor: 0s, x-ready-timeout: 5s}
+  rollback_config: {monitor: 0s}
+services:
+  plain:
+    <<: *task
+    command: httpd -f -p 80
+    x-http: http://plain.test
+  slow:
+    <<: *task
+    command: [sh, -c, '[ $$V = 1 ] || sleep 10; exec httpd -f -p 80']
     ports: ['80']
-    deploy:
-      update_config:
-        order: start-first
-        failure_action: rollback
-        monitor: 1s
-        x-ready-timeout: {ready_timeout}
-      rollback_config: {{monitor: 0s}}
-configs:
-  app: {{content: "import time; {startup}; app = print"}}
-"#
-    )
-}
+  calls:
+    <<: *task
+    command: [sh, -c, '[ $$V = 2 ] || httpd -p 3000; exec httpd -f -p 80']
+    ports: ['80', '3000']
+  leader:
+    <<: *task
+    command: [sh, -c, '[ $$V = 2 ] || exec httpd -f -p 80; exec sleep 9d']
+    ports: ['80']
+    labels: [swarm.ready-ports=none]
+  worker:
+    <<: *task
+    command: sleep 9d
+  deaf:
+    <<: *task
+    command: [sh, -c, '[ $$V = 2 ] || exec httpd -f -p 80; exec sleep 9d']
+    ports: ['80']
+    deploy: *rollback
+  error:
+    <<: *task
+    command: [nc, -ll, -p, "80", -e, sh, -c, 'while read -r line && [ $${#line} -gt 1 ]; do :; done;
+      status=200; [ $$V = 1 ] || status=500; echo "responding with $$status" >/proc/1/fd/1;
+      printf "HTTP/1.1 $$status X\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"']
+    x-http: http://error.test
+    deploy: *rollback
+"#;
 
-fn release_must_accept_connections(f: &Fixture) {
-    let archive = f.dir.path().join("flask.tar");
-    let script = workspace().join("tests/images/flask.sh");
-    assert!(Command::new(script).arg(&archive).status().unwrap().success());
-    f.ctl(&format!("image load -i {}", archive.display())).ok();
-
-    let release = |startup: &str, ready_timeout: &str| {
-        f.deploy("py", "-q", &gunicorn(startup, ready_timeout))
+/// The orchestrator's test of the same name covers the replica counts, orders and failure actions.
+#[test]
+#[ignore = "needs root"]
+fn only_working_releases_complete() {
+    let f = Fixture::new();
+    let deploy = |version: &str| f.deploy("apps", "-q", &APPLICATIONS.replace("VERSION", version));
+    let wait_for_site = || {
+        eventually("the site answers", || fetch(&f.cluster.address("m1"), 80, "error.test/"));
     };
-    let serving = || f.ctl("service ps -q --filter desired-state=running py_web").ok();
-    release("pass", "2m").ok();
-    let first = serving();
+    deploy("1").ok();
 
-    // The crash comes long after the monitor period would have ended if it began with the open port.
-    let error = release("time.sleep(4); import missing", "2m").failure();
-    assert!(
-        error.contains("rolled back") && error.contains("No module named 'missing'"),
-        "{error}"
-    );
-    assert_eq!(serving(), first);
+    let Outcome { code, stderr: error, .. } = deploy("2");
+    assert_eq!(code, Some(1), "{error}");
+    for expected in [
+        "apps_deaf.1 is not ready: it does not listen on port 80",
+        "apps_error.1 is not ready: GET error.test/ returned status 500",
+        "| responding with 500",
+    ] {
+        assert!(error.contains(expected), "{error}");
+    }
 
-    // Without Gunicorn's own imports, the port opens well within the timeout.
-    let hang = "import socket; port = socket.create_server(('', 80)); time.sleep(9999)";
-    let compose = gunicorn(hang, "8s").replace("[gunicorn, ", "[python3, -S, /tmp/app.py, ");
-    let error = f.deploy("py", "-q", &compose).failure();
-    assert!(error.contains("port 80 is open, but no process accepted connections"), "{error}");
-    assert_eq!(serving(), first);
+    for (name, expected) in [
+        ("plain", "completed"),
+        ("slow", "completed"),
+        ("calls", "completed"),
+        ("leader", "completed"),
+        ("worker", "completed"),
+        ("deaf", "rollback_completed"),
+        ("error", "rollback_completed"),
+    ] {
+        let inspect = format!("service inspect --format '{{{{.UpdateStatus.State}}}}' apps_{name}");
+        eventually(&format!("the update of {name} is {expected}"), || {
+            let state = f.ctl(&inspect).ok();
+            if state == expected { Ok(()) } else { Err(state) }
+        });
+    }
+    wait_for_site();
 
-    release("time.sleep(3); print('loaded', flush=True)", "2m").ok();
-    assert!(f.ctl(&format!("service logs {}", serving())).ok().contains("loaded"));
+    // The slow task was late, and has not been replaced for that.
+    assert_eq!(f.ctl("service ps -q apps_slow").ok().lines().count(), 2);
 
-    // A server for one client would exit if the check connected to it.
-    f.deploy("py", "-q", &web("busybox", "sleep 1; exec nc -l -p 80 -e true", "2m")).ok();
-    f.ctl("stack rm py").ok();
+    let serving = || f.ctl("service ps -q --filter desired-state=running apps_error").ok();
+    let task = serving();
+    let error = f.ctl("service update -q --route-add http://error.test:81 apps_error").failure();
+    assert!(error.contains("rolled back") && error.contains("not listen on port 81"), "{error}");
+    wait_for_site();
+    assert_eq!(serving(), task);
 }
 
-/// Returns a Compose file whose routed service responds to every request with `status`.
+/// Returns a Compose file whose routed service responds to every request with `status`. Only the
+/// requests of clients show that, because the readiness request is turned off.
 fn routed(status: u16, failure_action: &str) -> String {
     format!(
         r#"services:
@@ -235,6 +265,7 @@ fn routed(status: u16, failure_action: &str) -> String {
       echo "responding with {status}" >/proc/1/fd/1;
       printf "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"']
     stop_signal: KILL
+    labels: [swarm.ready-path=none]
     x-http: http://web.test
     deploy:
       update_config: {{order: start-first, failure_action: {failure_action}, monitor: 20s}}

@@ -6,7 +6,6 @@
 //! configuration of an overlay or bridge network: its subnets, peers and virtual IPs. Other
 //! networks, such as macvlan, have no table and are set up *on demand*, when a task attaches.
 
-pub(crate) mod accept;
 pub(crate) mod assignment_cache;
 mod attachments;
 mod changes;

@@ -1,25 +1,33 @@
-//! The container ports on which a task is expected to listen.
+//! When a task is ready: the ports on which it listens, and its answer to the request of a route.
+//!
+//! The managers give each task a [`ReadinessCheck`], and its node reports a [`ReadinessResult`].
+//! "Readiness" in `docs/design/orchestration.md` has the rule.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::object::Stored;
 use crate::time::to_std;
 use crate::{
-    ContainerSpec, ListeningSockets, PortConfig, Protocol, Service, Task, TaskState, defaults,
-    route, slot,
+    BackendProtocol, ContainerSpec, HttpRoute, ListeningSockets, PortConfig, Protocol,
+    ReadinessCheck, ReadinessRequest, ReadinessResult, RouteScheme, Service, Task, TaskState,
+    defaults, route, slot,
 };
 
-/// Container label that replaces the ports that an update requires of a new task. Its value is a
-/// list such as `9000,53/udp`, or `none`.
+/// Container label that names the ports of which a task must listen on one. Its value is a list
+/// such as `9000,53/udp`, or `none`.
 pub const LABEL: &str = "swarm.ready-ports";
+/// Container label that names the path that is requested from a task, such as `/up`, or `none`.
+pub const PATH_LABEL: &str = "swarm.ready-path";
 /// Maximum number of ports in the label.
 const MAX_LABEL_PORTS: usize = 16;
-/// The range from which Linux selects a port by default if a program asks for any.
-const EPHEMERAL_PORTS: RangeInclusive<ContainerPort> =
-    ContainerPort::Tcp(32768)..=ContainerPort::Tcp(60999);
+/// Maximum length of the path in the label, in bytes.
+const MAX_PATH_LEN: usize = 1024;
+/// Maximum number of ports in a check. Every task has a copy, and a service can publish thousands.
+const MAX_CHECKED_PORTS: usize = 64;
+/// Maximum number of ports in a message.
+const MAX_DISPLAYED_PORTS: usize = 5;
 
 /// A port in a task's network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,19 +74,48 @@ impl fmt::Display for ContainerPort {
     }
 }
 
-/// An invalid value of [`LABEL`].
+/// Formats ports for a message, as in `port 80` or `ports 80, 53/udp`.
+pub fn describe_ports(ports: &ContainerPorts) -> String {
+    let shown: Vec<String> =
+        ports.iter().take(MAX_DISPLAYED_PORTS).map(ToString::to_string).collect();
+    let noun = if ports.len() == 1 { "port" } else { "ports" };
+    let rest = if ports.len() > shown.len() { " and others" } else { "" };
+    format!("{noun} {}{rest}", shown.join(", "))
+}
+
+/// An invalid value of [`LABEL`] or [`PATH_LABEL`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid container label {}={value:?}: expected at most {} ports such as 9000,53/udp, or none",
-    LABEL,
-    MAX_LABEL_PORTS
-)]
-pub struct InvalidLabel {
-    value: String,
+pub enum InvalidLabel {
+    #[error(
+        "invalid container label {}={value:?}: expected at most {} ports such as 9000,53/udp, or none",
+        LABEL,
+        MAX_LABEL_PORTS
+    )]
+    Ports { value: String },
+    #[error(
+        "invalid container label {}={value:?}: expected a path such as /up, or none",
+        PATH_LABEL
+    )]
+    Path { value: String },
+}
+
+/// Checks the container's [`LABEL`] and [`PATH_LABEL`].
+pub fn validate_labels(container: &ContainerSpec) -> Result<(), InvalidLabel> {
+    declared_ports(container)?;
+
+    let Some(value) = container.labels.get(PATH_LABEL) else { return Ok(()) };
+    let is_path = value.starts_with('/')
+        && value.len() <= MAX_PATH_LEN
+        && value.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_path || value == "none" {
+        Ok(())
+    } else {
+        Err(InvalidLabel::Path { value: value.clone() })
+    }
 }
 
 /// Returns the ports in the container's [`LABEL`], or `None` if it has no such label.
-pub fn declared_ports(container: &ContainerSpec) -> Result<Option<ContainerPorts>, InvalidLabel> {
+fn declared_ports(container: &ContainerSpec) -> Result<Option<ContainerPorts>, InvalidLabel> {
     let Some(value) = container.labels.get(LABEL) else { return Ok(None) };
     if value == "none" {
         return Ok(Some(ContainerPorts::new()));
@@ -88,7 +125,65 @@ pub fn declared_ports(container: &ContainerSpec) -> Result<Option<ContainerPorts
         value.split(',').map(|text| ContainerPort::parse(text.trim())).collect();
     match ports {
         Some(ports) if ports.len() <= MAX_LABEL_PORTS => Ok(Some(ports)),
-        _ => Err(InvalidLabel { value: value.clone() }),
+        _ => Err(InvalidLabel::Ports { value: value.clone() }),
+    }
+}
+
+impl ReadinessCheck {
+    /// Returns the ports of which the task must listen on one. If there are none, any port counts.
+    pub fn container_ports(&self) -> ContainerPorts {
+        self.ports.iter().filter_map(|text| ContainerPort::parse(text)).collect()
+    }
+
+    /// Returns whether a task with the `open` ports counts as listening.
+    pub fn is_listening(&self, open: &ContainerPorts) -> bool {
+        if self.ports.is_empty() {
+            return !open.is_empty();
+        }
+        !self.container_ports().is_disjoint(open)
+    }
+
+    /// Returns whether `result` has a good response to the request. Many applications respond to `/`
+    /// with 401 or 404, so that is a failure only for a path that the user has named.
+    pub fn is_answered(&self, result: &ReadinessResult) -> bool {
+        let Some(request) = &self.request else { return false };
+        let first_error = if request.named { 400 } else { 500 };
+        (100..first_error).contains(&result.http_status)
+    }
+
+    /// Returns whether both checks have the same ports and the same request.
+    pub fn has_same_target(&self, other: &Self) -> bool {
+        self.ports == other.ports && self.request == other.request
+    }
+
+    /// Returns why a task with `result` and `sockets` is not ready, or `None` if it is ready.
+    pub fn find_problem(
+        &self,
+        result: &ReadinessResult,
+        sockets: Option<&ListeningSockets>,
+    ) -> Option<String> {
+        if self.must_listen && !result.listening {
+            if self.ports.is_empty() {
+                return Some("it listens on no port that other containers can reach".to_owned());
+            }
+            let expected = describe_ports(&self.container_ports());
+            let actual = sockets.cloned().unwrap_or_default().describe();
+            return Some(format!("it does not listen on {expected} (it listens on {actual})"));
+        }
+
+        let request = self.request.as_ref()?;
+        (self.must_answer && !self.is_answered(result)).then(|| request.describe(result))
+    }
+}
+
+impl ReadinessRequest {
+    /// Describes the request and its response, as in `GET shop.test/ returned status 500`.
+    pub fn describe(&self, result: &ReadinessResult) -> String {
+        let Self { host, port, path, .. } = self;
+        match result.http_status {
+            0 => format!("GET {host}{path} got no response on port {port}"),
+            status => format!("GET {host}{path} returned status {status}"),
+        }
     }
 }
 
@@ -98,26 +193,38 @@ impl Task {
         format!("{} cannot be scheduled: {}", self.slot_name(), self.status_reason())
     }
 
-    /// Returns the ports on which the task must listen before it counts as running.
-    pub fn ready_ports(&self) -> ContainerPorts {
-        let tcp = self.required_ports.iter().copied().map(ContainerPort::Tcp);
-        let udp = self.required_udp_ports.iter().copied().map(ContainerPort::Udp);
-        let sctp = self.required_sctp_ports.iter().copied().map(ContainerPort::Sctp);
-        tcp.chain(udp).chain(sctp).collect()
+    /// Returns what the task's node has last reported about [`Task::readiness`].
+    pub fn readiness_result(&self) -> ReadinessResult {
+        self.observations().and_then(|observed| observed.readiness).unwrap_or_default()
     }
 
-    /// Sets the result of [`Self::ready_ports`].
-    pub fn set_ready_ports(&mut self, ports: &ContainerPorts) {
-        self.required_ports.clear();
-        self.required_udp_ports.clear();
-        self.required_sctp_ports.clear();
-        for port in ports {
-            match *port {
-                ContainerPort::Tcp(number) => self.required_ports.push(number),
-                ContainerPort::Udp(number) => self.required_udp_ports.push(number),
-                ContainerPort::Sctp(number) => self.required_sctp_ports.push(number),
-            }
+    /// Returns whether the task should run, but has not passed its current check in time.
+    pub fn is_late(&self) -> bool {
+        let result = self.readiness_result();
+        let is_current = self.readiness.as_ref().is_some_and(|c| c.revision == result.revision);
+        result.late && is_current && self.should_run() && !self.is_terminal()
+    }
+
+    /// Describes why a late task is not ready.
+    pub fn describe_late(&self) -> String {
+        let result = self.readiness_result();
+        let check = self.readiness.as_ref();
+        match check.and_then(|check| check.find_problem(&result, self.listening())) {
+            Some(problem) => format!("{} is not ready: {problem}", self.slot_name()),
+            None => format!("{} is not ready", self.slot_name()),
         }
+    }
+
+    /// Returns whether the task runs, and has yet to pass the check for changed ports or routes.
+    pub fn is_being_rechecked(&self) -> bool {
+        let Some(check) = &self.readiness else { return false };
+        let is_running = self.should_run() && self.state() == TaskState::Running;
+        is_running && check.revision > 0 && (check.must_listen || check.must_answer)
+    }
+
+    /// Returns whether the task is checked for other ports or another request than in `current`.
+    pub fn has_outdated_check(&self, current: &ReadinessCheck) -> bool {
+        self.readiness.as_ref().is_some_and(|check| !check.has_same_target(current))
     }
 
     /// Returns the ports that the service published or routed to when the task was created.
@@ -160,7 +267,7 @@ impl fmt::Display for ClosedPort<'_> {
 }
 
 impl Service {
-    /// Returns the time that a new task has to find a node, and then to listen.
+    /// Returns the time that a new task has to find a node, and then to become ready.
     pub fn ready_timeout(&self) -> Duration {
         let configured = self.update_config().and_then(|config| config.ready_timeout.as_ref());
         let timeout = configured.map(to_std).filter(|timeout| !timeout.is_zero());
@@ -190,18 +297,64 @@ impl Service {
         first.filter(|task| is_pending(task)).min_by_key(|task| task.created_index())
     }
 
+    /// Returns the check for a task that takes over from no other task.
+    pub fn readiness_check(&self) -> ReadinessCheck {
+        // The label was validated when the spec was stored.
+        let container = self.task_spec().and_then(|spec| spec.container.as_ref());
+        let declared = container.and_then(|container| declared_ports(container).ok().flatten());
+        let ports = declared.filter(|ports| !ports.is_empty());
+        let ports = ports.unwrap_or_else(|| self.public_ports());
+
+        let request = self.readiness_request();
+        ReadinessCheck {
+            revision: 0,
+            ports: ports.iter().take(MAX_CHECKED_PORTS).map(ToString::to_string).collect(),
+            must_listen: false,
+            must_answer: request.as_ref().is_some_and(|request| request.named),
+            request,
+        }
+    }
+
+    /// Returns whether [`LABEL`] exempts the tasks from listening.
+    pub fn has_no_ready_ports(&self) -> bool {
+        self.container_label(LABEL) == Some("none")
+    }
+
+    /// Returns the request for the first route that forwards HTTP/1.1 to the tasks.
+    fn readiness_request(&self) -> Option<ReadinessRequest> {
+        let mut routes = route::effective_routes(self).iter();
+        let route = routes
+            .find(|route| is_forwarded(route) && route.protocol() == BackendProtocol::Http)?;
+
+        let label = self.container_label(PATH_LABEL);
+        let path = match label {
+            Some("none") => return None,
+            Some(path) => path.to_owned(),
+            None => forwarded_path(route),
+        };
+        let host = match route.host.as_str() {
+            "" => "localhost".to_owned(),
+            host => host.replace('*', "www"),
+        };
+
+        let https = route.scheme() != RouteScheme::Http;
+        Some(ReadinessRequest { host, port: route.port, path, https, named: label.is_some() })
+    }
+
+    fn container_label(&self, name: &str) -> Option<&str> {
+        self.task_spec()?.container.as_ref()?.labels.get(name).map(String::as_str)
+    }
+
+    /// Returns the late task in the lowest slot, among those of `tasks` that have the current spec.
+    pub fn late_task<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a Task> {
+        let late = tasks.into_iter().filter(|task| task.is_late() && self.is_current_task(task));
+        late.min_by_key(|task| task.slot)
+    }
+
     /// Returns the container ports to which routes forward requests.
     pub fn routed_ports(&self) -> ContainerPorts {
-        let mut ports = ContainerPorts::new();
-        for route in route::effective_routes(self) {
-            let is_forwarded = !route.is_in_maintenance()
-                && !route.always_redirects()
-                && route.disabled_reason().is_none();
-            if is_forwarded {
-                ports.insert(ContainerPort::Tcp(route.port));
-            }
-        }
-        ports
+        let routes = route::effective_routes(self).iter().filter(|route| is_forwarded(route));
+        routes.map(|route| ContainerPort::Tcp(route.port)).collect()
     }
 
     /// Returns the container ports that receive traffic from published ports or routes.
@@ -211,46 +364,24 @@ impl Service {
         ports
     }
 
-    /// Returns a warning about the ports of a deployment that has converged. `tasks` includes the
-    /// replaced ones.
+    /// Returns a warning about a closed port or a failed request in a deployment that has converged.
     pub fn port_warning(&self, tasks: &[&Task]) -> Option<String> {
-        let warning = match self.closed_port(tasks.iter().copied()) {
-            Some(closed) => format!("{closed}; unless it is still starting, {}", closed.remedy()),
-            None => self.lost_internal_port(tasks)?,
-        };
-        Some(warning)
-    }
-
-    /// Describes an internal port that an update has closed. That is no failure if the task is
-    /// healthy or serves other ports.
-    fn lost_internal_port(&self, tasks: &[&Task]) -> Option<String> {
-        let has_label = self.task_spec()?.container.as_ref()?.labels.contains_key(LABEL);
-        let has_old_task = tasks.iter().any(|task| !self.is_current_task(task));
-        if has_label || !has_old_task {
-            return None;
+        if let Some(closed) = self.closed_port(tasks.iter().copied()) {
+            return Some(format!("{closed}; unless it is still starting, {}", closed.remedy()));
         }
 
-        for in_slot in slot::group(tasks.iter().copied()).values() {
-            let mut have_run = in_slot.iter().filter(|task| task.running_since.is_some());
-            let (Some(new), Some(old)) = (have_run.next(), have_run.next()) else { continue };
-            let Some(before) = old.listening() else { continue };
-            let now = new.listening().cloned().unwrap_or_default();
-            if new.state() != TaskState::Running || self.is_current_task(old) {
-                continue;
-            }
-
-            let internal = &before.open_ports() - &old.public_ports();
-            let mut fixed = internal.into_iter().filter(|port| !EPHEMERAL_PORTS.contains(port));
-            if let Some(port) = fixed.find(|port| now.rejects(*port)) {
-                return Some(format!(
-                    "{} does not listen on the internal port {port} of the task that it has \
-                     replaced: it listens on {}",
-                    new.slot_name(),
-                    now.describe()
-                ));
-            }
-        }
-        None
+        let task = self.newest_running_task(tasks.iter().copied())?;
+        let check = task.readiness.as_ref()?;
+        let request = check.request.as_ref()?;
+        let result = task.readiness_result();
+        let has_failed = result.listening && !check.is_answered(&result);
+        (has_failed && result.revision == check.revision).then(|| {
+            let name = self.name();
+            format!(
+                "service {name}: {}; see 'swarmctl service logs {name}'",
+                request.describe(&result)
+            )
+        })
     }
 
     /// Returns a public port that one of `tasks` is known to reject, from the lowest such slot.
@@ -287,9 +418,81 @@ impl Service {
     }
 }
 
+/// Returns whether the requests of the route reach the tasks.
+fn is_forwarded(route: &HttpRoute) -> bool {
+    !route.is_in_maintenance() && !route.always_redirects() && route.disabled_reason().is_none()
+}
+
+/// Returns the path that a task receives if a client requests the route's own path. For example, the
+/// route `/api` with `strip-prefix=/api` forwards `/`.
+fn forwarded_path(route: &HttpRoute) -> String {
+    let mut rest = route.path.as_str();
+    let mut added = "";
+    if let Some(middleware) = &route.middleware {
+        let mut prefixes = middleware.strip_prefixes.iter();
+        let stripped =
+            prefixes.find_map(|prefix| route.path.strip_prefix(prefix.trim_end_matches('/')));
+        rest = stripped.unwrap_or(rest);
+        added = middleware.add_prefix.trim_end_matches('/');
+    }
+    format!("{added}/{}", rest.trim_start_matches('/'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{HttpMiddleware, ServiceSpec, TaskSpec};
+
+    fn with_path_label(value: Option<&str>) -> ContainerSpec {
+        let label = value.map(|value| (PATH_LABEL.to_owned(), value.to_owned()));
+        ContainerSpec { labels: label.into_iter().collect(), ..ContainerSpec::default() }
+    }
+
+    #[test]
+    fn requests_the_first_http_route_or_the_named_path() {
+        let check = |label: Option<&str>| {
+            let grpc = HttpRoute {
+                port: 50051,
+                protocol: BackendProtocol::H2c.into(),
+                ..HttpRoute::default()
+            };
+            let middleware =
+                HttpMiddleware { strip_prefixes: vec!["/api".into()], ..HttpMiddleware::default() };
+            let api = HttpRoute {
+                host: "*.shop.test".into(),
+                path: "/api/v1".into(),
+                port: 80,
+                protocol: BackendProtocol::Http.into(),
+                middleware: Some(middleware),
+                ..HttpRoute::default()
+            };
+            let task = TaskSpec { container: Some(with_path_label(label)), ..TaskSpec::default() };
+            let spec =
+                ServiceSpec { task: Some(task), routes: vec![grpc, api], ..ServiceSpec::default() };
+            Service { spec: Some(spec), ..Service::default() }.readiness_check()
+        };
+        let not_found = ReadinessResult { http_status: 404, ..ReadinessResult::default() };
+
+        let default = check(None);
+        assert!(default.is_answered(&not_found) && !default.must_answer);
+        assert_eq!(
+            default.request.unwrap().describe(&not_found),
+            "GET www.shop.test/v1 returned status 404"
+        );
+
+        let problem = check(Some("/up")).find_problem(&not_found, None);
+        assert_eq!(problem.unwrap(), "GET www.shop.test/up returned status 404");
+        assert_eq!(check(Some("none")).request, None);
+    }
+
+    #[test]
+    fn label_has_a_path_or_none() {
+        for (value, is_valid) in
+            [("/up?a=b", true), ("none", true), ("up", false), ("/a\r\n", false)]
+        {
+            assert_eq!(validate_labels(&with_path_label(Some(value))).is_ok(), is_valid, "{value}");
+        }
+    }
 
     #[test]
     fn label_lists_ports_or_none() {

@@ -139,7 +139,7 @@ impl Waiter {
     }
 
     /// Returns a warning for each service that has converged, but does not listen on a port that it
-    /// publishes or routes to, or that its previous version served, or does not serve an open one.
+    /// publishes or routes to, or does not answer the request of its route.
     pub fn closed_port_warnings(&self) -> Vec<String> {
         let mut tasks_by_service: HashMap<&str, Vec<&Task>> = HashMap::new();
         for task in self.cache.tasks.values() {
@@ -153,7 +153,6 @@ impl Waiter {
                 && let Some(tasks) = tasks_by_service.get(id)
             {
                 warnings.extend(service.port_warning(tasks));
-                warnings.extend(stalled_port_warning(tasks));
             }
         }
         warnings
@@ -441,42 +440,5 @@ fn is_permanent(error: &CallError) -> bool {
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
         ),
         error => matches!(error, CallError::NotManager(_)),
-    }
-}
-
-/// Describes a running task whose open port has no response. Such a task may count as running only
-/// because the wait for its first accepted connection has timed out.
-fn stalled_port_warning(tasks: &[&Task]) -> Option<String> {
-    let stalled_port = |task: &Task| task.observations().map_or(0, |seen| seen.stalled_port);
-    let running = tasks.iter().filter(|task| task.should_run() && !task.is_terminal());
-    let task = running.filter(|task| stalled_port(task) != 0).min_by_key(|task| task.slot)?;
-    Some(format!(
-        "{} has opened port {}, but does not accept or serve connections on it; unless it is still \
-         loading, see 'swarmctl doctor {}'",
-        task.slot_name(),
-        stalled_port(task),
-        task.service_name()
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_api::{TaskObservations, TaskState, TaskStatus};
-
-    use super::*;
-
-    #[test]
-    fn warns_only_about_a_running_task_with_a_stalled_port() {
-        let warning = |state: TaskState, stalled_port: u32| {
-            let observations = Some(TaskObservations { stalled_port, ..Default::default() });
-            let status =
-                Some(TaskStatus { state: state.into(), observations, ..Default::default() });
-            let task = Task { status, desired_state: state.into(), ..Default::default() };
-            stalled_port_warning(&[&task])
-        };
-
-        assert!(warning(TaskState::Running, 80).unwrap().contains("has opened port 80, but"));
-        assert_eq!(warning(TaskState::Running, 0), None);
-        assert_eq!(warning(TaskState::Shutdown, 80), None);
     }
 }

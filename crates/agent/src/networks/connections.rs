@@ -1,11 +1,8 @@
-//! Waits for a task's TCP sockets to reach a given state. A task without a health check is ready
-//! when it is listening. A task is stopped only after clients have stopped connecting, and its
-//! network is removed only after all sent data has been acknowledged.
+//! Waits for a task's TCP sockets to reach a given state. A task is stopped only after clients have
+//! stopped connecting, and its network is removed only after all sent data has been acknowledged.
 //!
-//! These waits only benefit clients, so they end silently at their timeouts. A caller that needs
-//! evidence inspects [`super::listeners::Listeners`].
+//! These waits only benefit clients, so they end silently at their timeouts.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use swarm_api::Task;
@@ -16,16 +13,6 @@ use crate::networks::Networks;
 
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Shortest interval between checks for listening sockets. Requests may be waiting, and many
-/// servers start within milliseconds.
-const MIN_LISTEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The interval between checks is the time waited so far divided by this number, within bounds.
-const POLL_DIVISOR: u32 = 8;
-/// Timeout for ports that may be unused. An update waits longer for those that were served.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for ports that are only exposed by the image, which the task's command often does not
-/// serve.
-const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive checks that must observe no change. A single check could fall into the gap
 /// between two connections of a busy client.
 const MIN_QUIET_CHECKS: u32 = 6;
@@ -36,36 +23,6 @@ const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for sent data to be acknowledged. Allows a few retransmissions.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Ports on which a task is expected to listen.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExpectedPorts {
-    /// Ports that the service publishes or routes to. The task must listen on all of them.
-    Published(BTreeSet<u16>),
-    /// Ports that the image exposes. The task must listen on at least one.
-    Exposed(BTreeSet<u16>),
-}
-
-impl ExpectedPorts {
-    fn is_met(&self, listening: &BTreeSet<u16>) -> bool {
-        match self {
-            Self::Published(ports) => ports.is_subset(listening),
-            Self::Exposed(ports) => !ports.is_disjoint(listening),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        let (Self::Published(ports) | Self::Exposed(ports)) = self;
-        ports.is_empty()
-    }
-
-    fn timeout(&self) -> Duration {
-        match self {
-            Self::Published(_) => LISTEN_TIMEOUT,
-            Self::Exposed(_) => EXPOSED_LISTEN_TIMEOUT,
-        }
-    }
-}
 
 /// Monitors the connections of one task.
 pub struct ConnectionMonitor<'a> {
@@ -80,25 +37,13 @@ impl<'a> ConnectionMonitor<'a> {
         Self { networks, task_id }
     }
 
-    /// Waits until the task listens on the ports.
-    pub async fn wait_for_ports(&self, expected: ExpectedPorts) {
-        if expected.is_empty() {
-            return;
-        }
-
-        let timeout = expected.timeout();
-        // Do not wait if the sockets cannot be listed.
-        let is_met = move || listening_ports().is_none_or(|listening| expected.is_met(&listening));
-        self.poll_until(timeout, MIN_LISTEN_POLL_INTERVAL, is_met).await;
-    }
-
     /// Waits until connections stop opening and closing. Draining does not cover clients that have
     /// cached the task's address, or nodes that have lost the managers. A quiet task may still have
     /// requests to serve.
     pub async fn wait_until_quiet(&self) {
         let mut quiet = QuietPeriod::default();
         let is_quiet = move || quiet.observe(TcpCounters::read(), Instant::now());
-        self.poll_until(QUIET_TIMEOUT, POLL_INTERVAL, is_quiet).await;
+        self.poll_until(QUIET_TIMEOUT, is_quiet).await;
     }
 
     /// Waits until all data sent by the task is acknowledged. The kernel discards pending data when
@@ -106,14 +51,13 @@ impl<'a> ConnectionMonitor<'a> {
     pub async fn wait_until_acked(&self) {
         let is_acked =
             || sock_diag::connected_tcp().is_ok_and(|all| !all.iter().any(has_unacked_data));
-        self.poll_until(SEND_TIMEOUT, POLL_INTERVAL, is_acked).await;
+        self.poll_until(SEND_TIMEOUT, is_acked).await;
     }
 
     /// Polls `condition` on a thread in the task's network namespace until it returns `true`.
     async fn poll_until(
         &self,
         timeout: Duration,
-        min_interval: Duration,
         mut condition: impl FnMut() -> bool + Send + 'static,
     ) {
         let wait = move || {
@@ -122,9 +66,7 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
-                // Check often at first, and less often the longer the wait lasts.
-                let interval = (start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL);
-                std::thread::sleep(interval);
+                std::thread::sleep(POLL_INTERVAL);
             }
             true
         };
@@ -207,14 +149,6 @@ impl QuietPeriod {
     }
 }
 
-/// Returns the non-loopback listening ports in the calling thread's namespace, or `None` if the
-/// sockets cannot be listed.
-fn listening_ports() -> Option<BTreeSet<u16>> {
-    let sockets = sock_diag::listening_tcp().ok()?;
-    let reachable = sockets.iter().filter(|socket| is_non_loopback(socket));
-    Some(reachable.map(|socket| socket.local.port()).collect())
-}
-
 fn is_non_loopback(socket: &TcpSocket) -> bool {
     !socket.local.ip().to_canonical().is_loopback()
 }
@@ -232,16 +166,6 @@ fn has_unacked_data(socket: &TcpSocket) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn expects_all_published_ports_or_any_exposed_port() {
-        let listening = [80, 443].into();
-        assert!(ExpectedPorts::Published([80, 443].into()).is_met(&listening));
-        assert!(!ExpectedPorts::Published([80, 81].into()).is_met(&listening));
-        assert!(ExpectedPorts::Exposed([80, 81].into()).is_met(&listening));
-        assert!(!ExpectedPorts::Exposed([81].into()).is_met(&listening));
-        assert!(ExpectedPorts::Exposed(BTreeSet::new()).is_empty());
-    }
 
     #[test]
     fn detects_unacknowledged_data() {

@@ -55,7 +55,7 @@ impl Listeners {
 
         Some(Self {
             tcp: addresses(sock_diag::listening_tcp().ok()?),
-            // A kernel without `udp_diag` reports no UDP port, so none is ever required.
+            // A kernel without `udp_diag` reports no UDP port, so no update waits for one.
             udp: addresses(sock_diag::bound_udp().unwrap_or_default()),
             sctp: sctp.into_iter().map(|(address, _)| address).collect(),
             ephemeral: first.parse().ok()?..=last.parse().ok()?,

@@ -137,7 +137,7 @@ fn inbound_connections() -> Result<Vec<TcpSocket>, NetworksError> {
 
 /// Returns whether a thread of the container is running or waits for a CPU or the disk. Returns
 /// `true` if that is unknown.
-pub async fn is_runnable(engine: &Engine, container_id: &str) -> bool {
+async fn is_runnable(engine: &Engine, container_id: &str) -> bool {
     let Ok(pids) = engine.processes(container_id).await else { return true };
     spawn_blocking(move || pids.into_iter().any(has_runnable_thread)).await.unwrap_or(true)
 }

@@ -4,7 +4,6 @@
 //! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after
 //! a restart.
 
-mod accept;
 mod access;
 mod create;
 mod device_volumes;
@@ -17,6 +16,7 @@ mod host_ports;
 mod images;
 mod joined;
 mod observe;
+mod readiness;
 mod resources;
 mod restart;
 mod spec;
@@ -163,6 +163,8 @@ struct ContainerController {
     awaiting_volumes: AtomicBool,
     /// Whether a post-start hook has yet to succeed.
     post_start_pending: AtomicBool,
+    /// Whether the container of a task that was already running has been started again.
+    is_restarted: AtomicBool,
     /// Names of the volumes that did not exist and were created empty for this task.
     created_volumes: Mutex<BTreeSet<String>>,
     observer: Mutex<Observer>,
@@ -185,6 +187,7 @@ impl ContainerController {
             image_unavailable: AtomicBool::default(),
             awaiting_volumes: AtomicBool::default(),
             post_start_pending: has_post_start.into(),
+            is_restarted: AtomicBool::default(),
             created_volumes: Mutex::default(),
             observer: Mutex::new(Observer::resume(task)),
             drain_error: Mutex::default(),
@@ -240,6 +243,7 @@ impl Controller for ContainerController {
 
     fn restart(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
+            self.is_restarted.store(true, Ordering::SeqCst);
             self.restart_container().await?;
             self.start().await
         })

@@ -549,6 +549,8 @@ impl TaskActor {
         // A task with a static address may create its container while starting.
         if self.status.state() == TaskState::Starting {
             self.status.container = self.controller.status().await;
+            // They show the managers whether the task is late, and why.
+            self.status.observations = self.controller.observations();
         }
         self.set_message(&message).await;
     }

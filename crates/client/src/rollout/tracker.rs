@@ -271,8 +271,10 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
     swarm_api::time::to_std_or(monitor, defaults::UPDATE_MONITOR)
 }
 
-fn is_awaiting_ports(task: &Task) -> bool {
-    task.state() == TaskState::Starting && !task.ready_ports().is_empty()
+/// Returns whether the task has started, and has a readiness check to pass.
+fn is_awaiting_readiness(task: &Task) -> bool {
+    let is_required = task.readiness.as_ref().is_some_and(|c| c.must_listen || c.must_answer);
+    task.state() == TaskState::Starting && is_required
 }
 
 /// Describes a slot, unless its task is being stopped by a scale-down.
@@ -288,7 +290,7 @@ fn slot_status((number, node): (u64, &str), tasks: &[&Task]) -> Option<Slot> {
     // Fall back to the failure of the previous task, which explains the restart.
     let failed = previous.iter().find(|task| task.has_failed());
     let (reason, is_failure) = match (task.status_reason(), failed) {
-        ("", _) if is_awaiting_ports(task) => (task.pending_reason(), false),
+        ("", _) if is_awaiting_readiness(task) => (task.pending_reason(), false),
         ("", Some(failed)) if task.state() < TaskState::Running => (failed.failure_reason(), true),
         (reason, _) => (reason.to_owned(), task.has_failed()),
     };

@@ -581,6 +581,7 @@ fn roll_back(
         message,
         started_index: tx.view().version(),
         requests: None,
+        resumes_when_ready: false,
     });
     Ok(service)
 }

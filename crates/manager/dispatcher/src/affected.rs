@@ -17,7 +17,8 @@ use swarm_raft_store::{Action, Change, View};
 
 use super::assignments::{AssignmentKey, Scope, dependencies, has_attached_node};
 use super::endpoint::{
-    attachments, has_static_address, is_ready, is_routable, is_starting, service_networks,
+    attachments, has_static_address, is_open_but_unready, is_ready, is_routable, is_starting,
+    service_networks,
 };
 use super::http::HttpChanges;
 use super::{certificates, network_nodes, network_policy, peer_list, volume};
@@ -373,6 +374,7 @@ impl Affected {
 struct RoutingState<'a> {
     is_ready: bool,
     is_starting: bool,
+    is_open_but_unready: bool,
     canary: bool,
     networks: &'a [NetworkAttachment],
 }
@@ -386,6 +388,7 @@ impl<'a> RoutingState<'a> {
         Some(RoutingState {
             is_ready: is_ready(view, task),
             is_starting: is_starting(view, task),
+            is_open_but_unready: is_open_but_unready(view, task),
             canary: task.canary,
             networks: &task.networks,
         })
@@ -402,6 +405,7 @@ fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
     old.desired_state == new.desired_state
         && old.force_stop == new.force_stop
         && old.prefetch_images == new.prefetch_images
+        && old.readiness == new.readiness
         && old.is_terminal() == new.is_terminal()
         && old.node_id == new.node_id
         && old.networks == new.networks

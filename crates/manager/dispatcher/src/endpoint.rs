@@ -223,12 +223,17 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
     }
 
     let has_static_addresses = view.tasks_by_service(service.id()).any(has_static_address);
-    for backends in backends.values_mut() {
+    for (network_id, backends) in &mut backends {
         if has_static_addresses {
             remove_superseded(view, backends);
         }
+        // The other networks fall back to all starting tasks.
+        let is_ingress = view.get::<Network>(network_id).is_some_and(Network::is_ingress);
+        if is_ingress && !backends.iter().any(|backend| backend.ready) {
+            select_as_ready(view, backends, is_open_but_unready);
+        }
         if !backends.iter().any(|backend| backend.ready || backend.starting) {
-            select_last_resort(view, backends);
+            select_as_ready(view, backends, is_last_resort);
         }
         // Sort so that changes in store order do not produce spurious updates.
         backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
@@ -242,10 +247,10 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
         .collect()
 }
 
-fn select_last_resort(view: &View, backends: &mut [Backend]) {
+fn select_as_ready(view: &View, backends: &mut [Backend], is_selected: fn(&View, &Task) -> bool) {
     for backend in backends {
         let task = view.get::<Task>(backend.task_id());
-        backend.ready = task.is_some_and(|task| is_last_resort(view, task));
+        backend.ready = task.is_some_and(|task| is_selected(view, task));
     }
 }
 
@@ -477,6 +482,14 @@ pub(super) fn is_starting(view: &View, task: &Task) -> bool {
         && task.status.as_ref().is_none_or(|status| !status.post_start_pending)
         && task.desired_state() < TaskState::Shutdown
         && !is_node_down(view, task)
+}
+
+/// Returns whether the task has an open port, and lacks only its readiness check. It is better than
+/// no task: a site whose front page returns 500 may still serve its other pages.
+pub(super) fn is_open_but_unready(view: &View, task: &Task) -> bool {
+    is_starting(view, task)
+        && !task.canary
+        && task.listening().is_some_and(|sockets| !sockets.open_ports().is_empty())
 }
 
 /// Returns the networks on which the service is registered, with or without tasks.

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use futures::FutureExt;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
-use swarm_api::{CanaryVerdict, Node, Service, Task, TaskState, TaskStatus, TaskStatusUpdate};
+use swarm_api::{
+    CanaryVerdict, Node, ReadinessResult, Service, Task, TaskState, TaskStatus, TaskStatusUpdate,
+};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
 use tokio_util::sync::CancellationToken;
@@ -183,11 +185,22 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
     };
 
     let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);
-    let has_changed = state > task.state() || (awaiting_volumes && !was_awaiting);
+    let has_changed =
+        state > task.state() || (awaiting_volumes && !was_awaiting) || task.is_being_rechecked();
     if !reachable || !task.occupies_node() || !has_changed {
         return None;
     }
 
-    let status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    let mut status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    // A simulated task serves any new port or route.
+    if let Some(check) = task.readiness.as_ref().filter(|_| task.is_being_rechecked()) {
+        let passed = ReadinessResult {
+            revision: check.revision,
+            listening: true,
+            http_status: 200,
+            late: false,
+        };
+        status.observations.get_or_insert_default().readiness = Some(passed);
+    }
     Some(TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
 }

@@ -16,7 +16,7 @@ use swarm_engine::cgroup::usage::Throttling;
 use swarm_engine::{HealthState, NetworkMounts, Phase, Pressure, PressureSources};
 use swarm_overlay_net::kernel::netns::NetNs;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::condition::{Failures, Idleness, ReachedLimit};
 use super::ContainerController;
@@ -55,7 +55,7 @@ type NamesByTask = BTreeMap<String, Vec<String>>;
 /// Turns the samples of one task into observations. Performs no I/O.
 #[derive(Debug, Default)]
 pub(super) struct Observer {
-    current: TaskObservations,
+    pub(super) current: TaskObservations,
     first_sample_at: Option<Instant>,
     /// The kernel's count of OOM kills, and the time at which it last grew.
     last_oom_kill: Option<(u64, Instant)>,
@@ -208,9 +208,10 @@ impl ContainerController {
 
         loop {
             let interval = self.observer.lock().next_interval(Instant::now());
-            sleep(interval).await;
+            // An update waits for the result of a changed check, so that ends the interval early.
+            let _ = timeout(interval, self.readiness_check_changed()).await;
 
-            self.observe_sockets().await;
+            Box::pin(self.observe_readiness()).await;
             if self.has_sandbox() {
                 self.observe_names(interval).await;
             }
@@ -223,30 +224,28 @@ impl ContainerController {
         }
     }
 
-    /// Records the sockets that matter for an update or a diagnosis, and returns all of them.
-    /// Returns `None` if they cannot be listed, or if none can matter.
-    pub(super) async fn observe_sockets(&self) -> Option<ListeningSockets> {
+    /// Records the sockets that matter for `check` or for a diagnosis, if they can be listed.
+    pub(super) async fn observe_sockets(&self, check: &swarm_api::ReadinessCheck) {
         let mut known = self.task.public_ports();
+        known.extend(check.container_ports());
         let is_public = !known.is_empty();
         let has_network = self.first_network_target().is_some() || self.joins_network();
-        let is_starting_up = self.is_starting_up();
-        known.extend(self.task.ready_ports());
-        if !(is_public || (is_starting_up && (has_network || !known.is_empty()))) {
-            return None;
+        let may_have_clients = has_network || check.must_listen;
+        let is_needed = is_public || (may_have_clients && self.is_starting_up());
+        if !is_needed {
+            return;
         }
 
-        let listeners = self.list_sockets().await?;
-        if !is_public && !listeners.is_empty() {
+        let Some(listeners) = self.list_sockets().await else { return };
+        if is_public {
+            self.observer.lock().current.listening = Some(listeners.all(&known));
+            return;
+        }
+
+        if !listeners.is_empty() {
             known.extend(self.exposed_ports().await);
         }
-
-        let all = listeners.all(&known);
-        if is_public {
-            self.observer.lock().current.listening = Some(all.clone());
-        } else {
-            self.observer.lock().record_fixed_sockets(listeners.fixed(&known), &known);
-        }
-        Some(all)
+        self.observer.lock().record_fixed_sockets(listeners.fixed(&known), &known);
     }
 
     /// Returns the ports in the last observation to which other containers can connect.
@@ -255,12 +254,7 @@ impl ContainerController {
         observer.current.listening.as_ref().map(ListeningSockets::open_ports).unwrap_or_default()
     }
 
-    /// Records that the task has not accepted connections on `port` during its start.
-    pub(super) fn record_stalled_port(&self, port: u16) {
-        self.observer.lock().current.stalled_port = port.into();
-    }
-
-    fn is_starting_up(&self) -> bool {
+    pub(super) fn is_starting_up(&self) -> bool {
         if self.task.state() != TaskState::Running {
             return self.observer.lock().is_starting_up(Instant::now());
         }
@@ -360,7 +354,12 @@ impl ContainerController {
         }
 
         let open = self.observer.lock().current.listening.as_ref()?.open_ports();
-        let ports: BTreeSet<u16> = open.into_iter().filter_map(tcp_number).collect();
+        let mut ports: BTreeSet<u16> = BTreeSet::new();
+        for port in open {
+            if let ContainerPort::Tcp(number) = port {
+                ports.extend(u16::try_from(number).ok());
+            }
+        }
         self.run_in_shared_namespace(move || ConnectionSample::of_ports(&ports)).await?
     }
 
@@ -398,14 +397,6 @@ impl ContainerController {
 
     fn is_job(&self) -> bool {
         self.task.job_iteration > 0
-    }
-}
-
-/// Returns the number of a TCP port, or `None` for another protocol.
-pub(super) fn tcp_number(port: ContainerPort) -> Option<u16> {
-    match port {
-        ContainerPort::Tcp(number) => u16::try_from(number).ok(),
-        ContainerPort::Udp(_) | ContainerPort::Sctp(_) => None,
     }
 }
 

@@ -1,8 +1,7 @@
 //! Selects the remedy for a failed task from what is known about it.
 
 use swarm_api::object::Stored;
-use swarm_api::readiness::ContainerPort;
-use swarm_api::time::{UnixTime, to_std};
+use swarm_api::readiness;
 use swarm_api::{Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
@@ -48,13 +47,8 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
         hint = format!("; it also {}: {}", lookup.describe(), lookup.remedy());
     }
 
-    if let Some(port) = missed_port(task) {
-        let condition =
-            if has_tcp_socket(task) { String::new() } else { format!("{UNLESS_WAITING}, ") };
-        return format!(
-            "{condition}make the application listen on 0.0.0.0:{port}; if it only starts slowly, raise \
-             --update-ready-timeout or update_config.x-ready-timeout{hint}"
-        );
+    if task.readiness_result().late && !task.has_failed() {
+        return for_late(service, task) + &hint;
     }
     if task.state() == TaskState::Complete {
         return "keep the process in the foreground; if it is meant to exit, set the restart \
@@ -89,17 +83,22 @@ fn crash_signal(task: &Task) -> Option<&'static str> {
     }
 }
 
-/// Returns the required port for which the task has waited in vain until its deadline.
-fn missed_port(task: &Task) -> Option<ContainerPort> {
-    let created_at = UnixTime::from(task.meta?.created_at?);
-    let ended_at = UnixTime::from(task.status.as_ref()?.timestamp?);
-    let deadline = created_at + to_std(task.ready_timeout.as_ref()?);
-    if task.running_since.is_some() || ended_at < deadline {
-        return None;
+/// Returns the remedy for a task that has not passed its readiness check in time.
+fn for_late(service: &Service, task: &Task) -> String {
+    const IF_SLOW: &str =
+        "if it only starts slowly, raise --update-ready-timeout or update_config.x-ready-timeout";
+    let must_listen = task.readiness.as_ref().is_some_and(|check| check.must_listen);
+    if !must_listen || task.readiness_result().listening {
+        return format!("{}; {IF_SLOW}", read_log(service));
     }
 
-    let open = task.listening().map(|sockets| sockets.open_ports()).unwrap_or_default();
-    task.ready_ports().into_iter().find(|port| !open.contains(port))
+    let condition =
+        if has_tcp_socket(task) { String::new() } else { format!("{UNLESS_WAITING}, ") };
+    format!(
+        "{condition}make the application listen on 0.0.0.0, or set the container label {} to its \
+         ports or to none; {IF_SLOW}",
+        readiness::LABEL
+    )
 }
 
 /// Returns the remedy for a task whose processes were killed for lack of memory.

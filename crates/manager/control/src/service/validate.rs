@@ -145,7 +145,7 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let container =
         task.container.as_ref().ok_or_else(|| invalid("the container spec is missing"))?;
     container::check(container)?;
-    readiness::declared_ports(container).map_err(invalid)?;
+    readiness::validate_labels(container).map_err(invalid)?;
     templates::check(spec)?;
     volume_policy::check(spec)
 }

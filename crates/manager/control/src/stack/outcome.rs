@@ -184,9 +184,7 @@ fn late_outcome(
 }
 
 fn has_failed_late(view: &View, service: &Service, now: UnixTime) -> bool {
-    service.request_failure().is_some()
-        || crash_loop::find(view, service, now).is_some()
-        || crash_loop::find_late_start_failure(view, service, now).is_some()
+    service.request_failure().is_some() || crash_loop::find(view, service, now).is_some()
 }
 
 /// Returns the outcome of one service of a revision, with the service's name in the reason.

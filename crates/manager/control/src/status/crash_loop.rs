@@ -42,7 +42,12 @@ impl CrashLoop<'_> {
 
 /// Returns the first crash loop among the tasks that have the current spec.
 pub fn find<'v>(view: &'v View, service: &Service, now: UnixTime) -> Option<CrashLoop<'v>> {
-    find_in_slots(view, service, |tasks| in_slot(service, tasks, now))
+    let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
+    if !tasks().any(Task::is_terminal) {
+        return None;
+    }
+
+    slot::group(tasks()).values().find_map(|tasks| in_slot(service, tasks, now))
 }
 
 /// Crashes of one slot that can be hours or days apart, as with a memory leak.
@@ -62,50 +67,6 @@ pub fn find_recurring<'v>(
     let tasks = view.tasks_by_service(service.id());
     let current = tasks.filter(|task| task.should_run() && service.is_current_task(task));
     current.filter_map(|task| recurring_crashes(task, now)).min_by_key(|found| found.current.slot)
-}
-
-/// Returns a task that has failed after its update was complete, but before it had opened any of
-/// its public ports. It counted as running only because such a port may be unused.
-pub fn find_late_start_failure<'v>(
-    view: &'v View,
-    service: &Service,
-    now: UnixTime,
-) -> Option<&'v Task> {
-    let status = service.update_status.as_ref()?;
-    let completed_at = UnixTime::from(status.completed_at?);
-    let public = service.public_ports();
-    let is_closed = |task: &Task| {
-        task.listening().is_some_and(|sockets| public.iter().all(|port| sockets.rejects(*port)))
-    };
-    if public.is_empty() || status.state() != UpdateState::UpdateCompleted {
-        return None;
-    }
-
-    find_in_slots(view, service, |tasks| {
-        let failed = *tasks.iter().find(|task| has_exited(task) && task.has_failed())?;
-        let ended_at = UnixTime::from(failed.status.as_ref()?.timestamp?);
-        let run = run_time(failed, now);
-        let was_starting = ended_at > completed_at && run <= service.ready_timeout();
-
-        // The next task may have more luck, as when a database was still starting.
-        let current = *tasks.first()?;
-        let is_up = current.state() == TaskState::Running && !is_closed(current);
-        let has_recovered = is_up || is_stable(current, run, now);
-        (was_starting && is_closed(failed) && !has_recovered).then_some(failed)
-    })
-}
-
-fn find_in_slots<'v, T>(
-    view: &'v View,
-    service: &Service,
-    find: impl Fn(&[&'v Task]) -> Option<T>,
-) -> Option<T> {
-    let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
-    if !tasks().any(Task::is_terminal) {
-        return None;
-    }
-
-    slot::group(tasks()).values().find_map(|tasks| find(tasks))
 }
 
 /// `tasks` starts with the current task of the slot, followed by older ones.

@@ -33,6 +33,11 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
     let status = service_status(view, service);
     let rollout = status.rollout.unwrap_or_default();
     if matches!(rollout.state(), State::Paused | State::Failed) {
+        if let Some(task) = service.late_task(view.tasks_by_service(service.id())) {
+            let failed = failure(service, rollout.reason, Some(task), now);
+            return DeployOutcome { finished_at: Some(now.into()), ..failed };
+        }
+
         let task = last_failed(view, service);
         let reason = match task {
             Some(task) if rollout.state() == State::Paused && service.canary.is_none() => {
@@ -197,11 +202,6 @@ fn of_scheduled_job(view: &View, service: &Service, now: UnixTime) -> DeployOutc
 fn failure_to_run(view: &View, service: &Service, now: UnixTime) -> Option<DeployOutcome> {
     if let Some(crash_loop) = crash_loop::find(view, service, now) {
         return Some(failure(service, crash_loop.describe(), Some(crash_loop.last), now));
-    }
-
-    if let Some(task) = crash_loop::find_late_start_failure(view, service, now) {
-        let reason = format!("{}, before it had opened its ports", task.describe_failure());
-        return Some(failure(service, reason, Some(task), now));
     }
 
     let (task, deadline) = unplaced_task(view, service, now)?;

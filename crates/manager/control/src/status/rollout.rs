@@ -3,8 +3,8 @@
 
 use swarm_api::rollout_status::State;
 use swarm_api::{
-    JobRun, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service, ServiceCounts, Task,
-    TaskState, UpdateState, slot,
+    FailureAction, JobRun, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
+    ServiceCounts, Task, TaskState, UpdateState, slot,
 };
 use swarm_orchestrator::should_restart;
 use swarm_raft_store::View;
@@ -62,7 +62,29 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
             }
         }
     };
+    let (state, reason) = readiness_state(view, service, state).unwrap_or((state, reason));
     RolloutStatus { state: state.into(), done, total, reason }
+}
+
+/// Returns the state and the reason that replace `state` because of the tasks' readiness checks.
+fn readiness_state(view: &View, service: &Service, state: State) -> Option<(State, String)> {
+    let tasks = || view.tasks_by_service(service.id());
+
+    // The routes have just changed, and the orchestrator has yet to give the tasks their new check.
+    if service.update_status.is_none() && state != State::Failed {
+        let check = service.readiness_check();
+        let mut live = tasks().filter(|task| task.should_run() && !task.is_terminal());
+        if live.any(|task| service.is_current_task(task) && task.has_outdated_check(&check)) {
+            return Some((State::Progressing, String::new()));
+        }
+    }
+
+    // In any other update, the orchestrator pauses or rolls back for a late task.
+    let action = service.update_config().map(|config| config.failure_action());
+    if service.is_updating() && action != Some(FailureAction::FailureContinue) {
+        return None;
+    }
+    service.late_task(tasks()).map(|task| (State::Failed, task.describe_late()))
 }
 
 /// Returns the state and reason for the latest run of a job. A job without runs has no pending

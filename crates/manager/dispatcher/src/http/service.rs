@@ -11,7 +11,7 @@ use swarm_api::{
 use swarm_raft_store::View;
 use swarm_spec::route::AuthResolver;
 
-use crate::endpoint::{is_last_resort, is_ready};
+use crate::endpoint::{is_last_resort, is_open_but_unready, is_ready};
 
 /// Resolves the references of routes in one view.
 pub(super) struct Resolver<'a> {
@@ -37,6 +37,9 @@ impl<'a> Resolver<'a> {
         }
 
         let mut backends = backends(self.view, service);
+        if backends.is_empty() {
+            backends = select_backends(self.view, service, is_open_but_unready);
+        }
         if backends.is_empty() {
             backends = select_backends(self.view, service, is_last_resort);
         }

@@ -25,9 +25,10 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
         return false;
     }
 
+    let check = service.readiness_check();
     let mut slots = Vec::new();
     for task in pass.tasks_of_service(service.id()) {
-        if !is_stable(pass, service, task) {
+        if !is_stable(pass, service, task) || task.has_outdated_check(&check) {
             return false;
         }
         slots.push(task.slot);
@@ -45,6 +46,7 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     task.desired_state() == TaskState::Running
         && !task.is_terminal()
         && !task.canary
+        && !task.is_being_rechecked()
         && task.prefetch_images.is_empty()
         && task.spec_version == service.spec_version
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
@@ -100,9 +102,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         volumes,
         depends_on,
         route_ports,
-        required_ports,
-        required_udp_ports,
-        required_sctp_ports,
+        readiness,
         earlier_crashes,
         ready_timeout,
         wakeable,
@@ -132,9 +132,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *volumes == old.volumes
         && *depends_on == old.depends_on
         && *route_ports == old.route_ports
-        && *required_ports == old.required_ports
-        && *required_udp_ports == old.required_udp_ports
-        && *required_sctp_ports == old.required_sctp_ports
+        && *readiness == old.readiness
         && *earlier_crashes == old.earlier_crashes
         && *ready_timeout == old.ready_timeout
         && *wakeable == old.wakeable

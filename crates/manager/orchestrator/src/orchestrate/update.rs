@@ -13,6 +13,9 @@
 //! 3. The slot counts toward the parallelism until the update delay has elapsed.
 //!
 //! A slot is *abandoned* if its new task has failed and the restart policy allows no retry.
+//!
+//! A change of ports or routes can keep the tasks. It is an update too, which completes when the
+//! running tasks have passed their new readiness check.
 
 pub(super) mod canary;
 mod outcome;
@@ -29,14 +32,14 @@ use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState, defaults};
 
 use self::slot::{SlotUpdate, slot_updates};
-use self::status::{mark_started, set_progress_message};
+use self::status::{mark_started, resume, set_progress_message};
 use super::depends_on;
 use crate::allocate::has_obsolete_address;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 use crate::slot::new_task::{create_task, retry_replacement};
 use crate::slot::node_condition::NodeCondition;
-use crate::slot::readiness::require_served_ports;
+use crate::slot::readiness::{recheck_tasks, take_over_requirements};
 use crate::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{is_prepared, is_stop_first, self_terminated, status_time};
@@ -69,7 +72,7 @@ struct RollingUpdate<'s> {
 }
 
 /// Sets the current spec version on tasks that already match the current spec, so that they are
-/// reported as up to date.
+/// reported as up to date. Also gives them the current readiness check.
 pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
     let adopted: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service.id())
@@ -85,6 +88,7 @@ pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
             t.earlier_crashes.clear();
         });
     }
+    recheck_tasks(pass, service);
 }
 
 /// Advances the service's update.
@@ -92,10 +96,16 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
     match service.update_state() {
         // During a canary release, the regular tasks are replaced only after the promotion.
         _ if service.canary.is_some() => return,
-        UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
+        UpdateState::UpdatePaused | UpdateState::RollbackPaused => {
+            let resumes = service.update_status.as_ref().is_some_and(|s| s.resumes_when_ready);
+            if !resumes || service.late_task(pass.tasks_of_service(service.id())).is_some() {
+                return;
+            }
+            resume(pass, service);
+        }
         UpdateState::Updating | UpdateState::RollbackStarted => {}
         UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {
-            if !has_outdated_slots(pass, service) {
+            if !has_outdated_slots(pass, service) && !is_rechecking(pass, service) {
                 return;
             }
             mark_started(pass, service);
@@ -119,6 +129,12 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
         );
         set_progress_message(pass, &service, Some(&reason));
     }
+}
+
+/// Returns whether a task that the update keeps has yet to pass the check for new ports or routes.
+fn is_rechecking(pass: &Pass<'_>, service: &Service) -> bool {
+    let mut tasks = pass.tasks_of_service(service.id());
+    tasks.any(|task| task.is_being_rechecked() && service.is_current_task(task))
 }
 
 fn has_outdated_slots(pass: &Pass<'_>, service: &Service) -> bool {
@@ -179,7 +195,7 @@ impl<'s> RollingUpdate<'s> {
             self.roll_back_or_pause(pass, &reason);
             return None;
         }
-        if self.check_requests(pass).is_break() {
+        if self.check_late_tasks(pass, &slots).is_break() || self.check_requests(pass).is_break() {
             return None;
         }
 
@@ -213,6 +229,7 @@ impl<'s> RollingUpdate<'s> {
 
         // The delay separates batches, so only the monitor period follows the last one.
         let is_done = outdated.is_empty()
+            && !is_rechecking(pass, self.service)
             && slots.iter().zip(&phases).all(|(slot, phase)| {
                 matches!(phase, SlotPhase::Idle | SlotPhase::DelayedUntil(_))
                     && (slot.old_tasks.is_empty() || slot.is_abandoned())
@@ -303,6 +320,8 @@ impl<'s> RollingUpdate<'s> {
         let delay_starts_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_time(first),
+            // The update tolerates the late task, or it would not advance.
+            _ if first.is_late() => return SlotPhase::Idle,
             // An earlier task of this update was stopped from outside, for example because its node
             // failed. If its replacement is not starting, the slot must not block the others.
             _ if replaces_skipped_task
@@ -332,7 +351,7 @@ impl<'s> RollingUpdate<'s> {
             None => create_task(pass, self.service, &slot.slot, TaskState::Ready),
         };
         if let Some(id) = created {
-            require_served_ports(pass, self.service, &id, &slot.old_tasks);
+            take_over_requirements(pass, self.service, &id, &slot.old_tasks);
         }
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::IdBuf;
-use swarm_api::time::UnixTime;
+use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
-    DockerSocket, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, docker_socket, userns,
+    DockerSocket, ReadinessCheck, Service, Task, TaskSpec, TaskState, TaskStatus, Userns,
+    docker_socket, userns,
 };
 
 use super::node_condition::may_be_running;
-use super::readiness::inherit_required_ports;
+use super::readiness::{has_run, take_over_requirements};
 use super::restart_policy::{RestartCounts, restart_delay};
 use super::up_to_date::matches_spec;
 use super::{Slot, status_time, target_state};
@@ -76,6 +77,8 @@ pub(crate) fn create_task(
         mount_image_access,
         depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
         route_ports: route_ports.into_iter().collect(),
+        readiness: Some(service.readiness_check()),
+        ready_timeout: Some(to_proto(service.ready_timeout())),
         wakeable: service.is_wakeable(),
         ..Task::default()
     });
@@ -145,7 +148,10 @@ pub(crate) fn replace_task(
         task.earlier_crashes = old.crashes();
     });
     if up_to_date {
-        inherit_required_ports(pass, service, old, &id);
+        // Otherwise, a release that never listens would count as ready after its first restart.
+        if !has_run(old) {
+            take_over_requirements(pass, service, &id, std::slice::from_ref(old));
+        }
         return Some(id);
     }
 
@@ -155,7 +161,13 @@ pub(crate) fn replace_task(
         Some(spec) => (resolve_userns(pass, service, spec), resolve_docker_socket(pass, spec)),
         None => Default::default(),
     };
+    let readiness = old.readiness.clone().map(|check| ReadinessCheck {
+        ports: check.ports,
+        request: check.request,
+        ..ReadinessCheck::default()
+    });
     pass.edit_task(&id, |task| {
+        task.readiness = readiness;
         task.spec.clone_from(&old.spec);
         task.spec_version = old.spec_version;
         task.image_access = old.image_access;

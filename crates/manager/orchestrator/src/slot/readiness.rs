@@ -1,160 +1,112 @@
-//! Selects the ports on which a new task must listen before it may replace the old one.
+//! Decides what a task must pass to be ready.
 //!
-//! A port is required only if the old task is known to serve it. As in Docker, a service can
-//! therefore publish a port that it does not use. The candidates are the published and routed ports
-//! of the service. If it has none, they are the fixed ports that the old task has opened.
+//! A task must listen only if the task that it replaces was listening, and must answer the request of
+//! its route only if that task did. As in Docker, a service can therefore publish a port that it does
+//! not use. If only ports or routes change, each running task takes over from itself in the same way.
 
-use std::time::Duration;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{DeployResult, ReadinessCheck, Service, Task, TaskSpec, TaskState, UpdateState};
 
-use swarm_api::id::Id;
-use swarm_api::readiness::{ContainerPort, ContainerPorts, declared_ports};
-use swarm_api::time::{to_proto, to_std_or};
-use swarm_api::{DeployResult, ListeningSockets, Service, Task, TaskSpec, TaskState, UpdateState};
-
+use super::node_condition::NodeCondition;
+use super::up_to_date::matches_spec;
 use crate::pass::Pass;
 
-/// Limit up to which the deadline doubles with each retry.
-const MAX_RETRY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
-/// Makes the new task `id` wait for the ports that `old_tasks` serve.
-pub(crate) fn require_served_ports(
+/// Requires of the new task `id` what `old_tasks` have passed.
+pub(crate) fn take_over_requirements(
     pass: &mut Pass<'_>,
     service: &Service,
     id: &Id<Task>,
     old_tasks: &[Task],
 ) {
-    let inferred = || -> ContainerPorts {
-        old_tasks.iter().flat_map(|old| ports_to_take_over(service, old)).collect()
-    };
-    let ports = from_label(service).unwrap_or_else(inferred);
-    require(pass, id, &ports, service.ready_timeout());
+    pass.edit_task(id, |task| {
+        let Some(check) = &mut task.readiness else { return };
+        for old in old_tasks {
+            add_requirements(service, check, old);
+        }
+    });
 }
 
-/// Passes on the required ports of a task that has never run. Otherwise, a release that does not
-/// listen would receive connections after its first restart. The deadline doubles, so that an
-/// application that only starts slowly is not stopped forever.
-pub(super) fn inherit_required_ports(
-    pass: &mut Pass<'_>,
-    service: &Service,
-    old: &Task,
-    id: &Id<Task>,
-) {
-    if old.ready_timeout.is_none() || has_run(old) {
-        return;
-    }
+/// Gives the tasks that an update keeps the check for the current ports and routes, and ends the
+/// requirements of the running tasks that have passed it.
+pub(crate) fn recheck_tasks(pass: &mut Pass<'_>, service: &Service) {
+    let current = service.readiness_check();
+    let mut changed: Vec<(IdBuf<Task>, ReadinessCheck)> = Vec::new();
 
-    let ports = from_label(service).unwrap_or_else(|| ports_to_take_over(service, old));
-    let doubled = to_std_or(old.ready_timeout.as_ref(), Duration::ZERO).saturating_mul(2);
-    require(pass, id, &ports, doubled.min(MAX_RETRY_TIMEOUT).max(service.ready_timeout()));
-}
+    for task in pass.tasks_of_service(service.id()) {
+        let Some(old) = &task.readiness else { continue };
+        let is_outdated = task.has_outdated_check(&current)
+            && task.should_run()
+            && !task.is_terminal()
+            && matches_spec(pass, service, task);
 
-fn require(pass: &mut Pass<'_>, id: &Id<Task>, ports: &ContainerPorts, timeout: Duration) {
-    if !ports.is_empty() {
-        pass.edit_task(id, |task| {
-            task.set_ready_ports(ports);
-            task.ready_timeout = Some(to_proto(timeout));
-        });
-    }
-}
-
-/// The label was validated when the spec was stored.
-fn from_label(service: &Service) -> Option<ContainerPorts> {
-    declared_ports(service.task_spec()?.container.as_ref()?).ok()?
-}
-
-/// Returns whether other containers can connect to the service's tasks without a published port.
-fn has_network(service: &Service) -> bool {
-    let container = service.task_spec().and_then(|template| template.container.as_ref());
-    let access = container.and_then(|container| container.host_access.as_ref());
-    !service.networks().is_empty()
-        || access.is_some_and(|access| !access.network_service.is_empty())
-}
-
-fn has_run(task: &Task) -> bool {
-    task.running_since.is_some() || task.state() == TaskState::Running
-}
-
-/// Returns the container ports of the current spec that take over the connections of `old`.
-fn ports_to_take_over(service: &Service, old: &Task) -> ContainerPorts {
-    let public = service.public_ports();
-    let sockets = old.listening().filter(|_| old.state() == TaskState::Running);
-
-    let mut ports = match sockets {
-        // A release that has never listened must not lower the bar for the next one.
-        _ if !has_run(old) => old.ready_ports(),
-        Some(sockets) => served_ports(old, sockets),
-        None => return ContainerPorts::new(),
-    };
-
-    // An internal service keeps the old task's ports, unless no client can connect to them or the
-    // update restores an earlier version.
-    if public.is_empty() {
-        let is_exempt = ports.is_empty() || !has_network(service) || is_restored(service, old);
-        return if is_exempt { ContainerPorts::new() } else { ports };
-    }
-
-    ports.retain(|port| public.contains(port));
-    if let Some(sockets) = sockets {
-        ports.extend(public.iter().filter(|port| sockets.accepts(**port)));
-        ports.extend(moved_ports(service, old, sockets));
-    }
-    ports
-}
-
-/// Returns the ports on which `old` has clients. The node of a task with public ports also reports
-/// ephemeral ones, which the next task will not have.
-fn served_ports(old: &Task, sockets: &ListeningSockets) -> ContainerPorts {
-    let public = old.public_ports();
-    let mut ports = sockets.open_ports();
-    ports.retain(|port| public.is_empty() || public.contains(port));
-    ports
-}
-
-/// Returns the container ports to which the update moves the published ports or routes that `old`
-/// serves.
-fn moved_ports(service: &Service, old: &Task, sockets: &ListeningSockets) -> ContainerPorts {
-    let mut moved = ContainerPorts::new();
-
-    let old_ports = old.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
-    for port in service.ports().iter().filter(|port| port.published != 0) {
-        let was_served = old_ports.iter().any(|old_port| {
-            old_port.published == port.published
-                && old_port.protocol == port.protocol
-                && ContainerPort::target_of(old_port).is_some_and(|target| sockets.accepts(target))
-        });
-        if was_served {
-            moved.extend(ContainerPort::target_of(port));
+        if is_outdated {
+            let revision = old.revision.saturating_add(1);
+            let mut check = ReadinessCheck { revision, ..current.clone() };
+            add_requirements(service, &mut check, task);
+            changed.push((task.id().to_owned(), check));
+        } else if task.is_being_rechecked() && is_recheck_over(pass, task, old) {
+            let check = ReadinessCheck { must_listen: false, must_answer: false, ..old.clone() };
+            changed.push((task.id().to_owned(), check));
         }
     }
 
-    // If the old task served a route and no routed port remains the same, the routes have moved.
-    let routed = service.routed_ports();
-    let old_routed: ContainerPorts =
-        old.route_ports.iter().copied().map(ContainerPort::Tcp).collect();
-    if old_routed.iter().any(|port| sockets.accepts(*port)) && old_routed.is_disjoint(&routed) {
-        moved.extend(routed);
+    for (id, check) in changed {
+        pass.edit_task(&id, |task| task.readiness = Some(check));
     }
-    moved
 }
 
-/// Returns whether the update returns to a version that has worked. It need not serve the ports
-/// that `old` has introduced. A rollback of a stack is an ordinary update of its services.
-fn is_restored(service: &Service, old: &Task) -> bool {
-    let Some(current) = service.task_spec().map(without_restarts) else { return false };
+/// Returns whether the task has passed `check`, or is on a node that an update does not wait for.
+fn is_recheck_over(pass: &Pass<'_>, task: &Task, check: &ReadinessCheck) -> bool {
+    let result = task.readiness_result();
+    let has_passed = result.revision == check.revision
+        && check.find_problem(&result, task.listening()).is_none();
+    has_passed || NodeCondition::for_task(pass, task) != NodeCondition::Healthy
+}
+
+fn add_requirements(service: &Service, check: &mut ReadinessCheck, old: &Task) {
+    let Some(old_check) = &old.readiness else { return };
+    if is_rollback(service, old) {
+        return;
+    }
+
+    let result = old.readiness_result();
+    let (must_listen, must_answer) = if !has_run(old) || old.is_being_rechecked() {
+        // Version 2 never listened, and version 3 replaces it. Version 1 still sets the bar.
+        (old_check.must_listen, old_check.must_answer)
+    } else if old.state() == TaskState::Running {
+        (result.listening, old_check.is_answered(&result))
+    } else {
+        return;
+    };
+
+    check.must_listen |= must_listen && !service.has_no_ready_ports();
+    check.must_answer |= must_answer && check.request.is_some();
+}
+
+/// Returns whether the task has been reported as running, now or earlier.
+pub(super) fn has_run(task: &Task) -> bool {
+    task.running_since.is_some() || task.state() == TaskState::Running
+}
+
+/// Returns whether the update returns to an earlier version. A rollback of a stack is an ordinary
+/// update of its services, so a template that has worked before counts too.
+fn is_rollback(service: &Service, old: &Task) -> bool {
+    if service.update_state() == UpdateState::RollbackStarted {
+        return true;
+    }
 
     // A forced restart has the same template as `old`, so it restores no earlier version.
+    let Some(current) = service.task_spec().map(without_restarts) else { return false };
     if old.spec.as_deref().is_some_and(|spec| without_restarts(spec) == current) {
         return false;
     }
 
-    let mut revisions = service.history.iter();
-    service.update_state() == UpdateState::RollbackStarted
-        || revisions.any(|revision| {
-            let result = revision.outcome.as_ref().map(|outcome| outcome.result());
-            let template = revision.spec.as_ref().and_then(|spec| spec.task.as_ref());
-            result == Some(DeployResult::Succeeded)
-                && template.is_some_and(|template| without_restarts(template) == current)
-        })
+    service.history.iter().any(|revision| {
+        let result = revision.outcome.as_ref().map(|outcome| outcome.result());
+        let template = revision.spec.as_ref().and_then(|spec| spec.task.as_ref());
+        result == Some(DeployResult::Succeeded)
+            && template.is_some_and(|template| without_restarts(template) == current)
+    })
 }
 
 fn without_restarts(template: &TaskSpec) -> TaskSpec {

@@ -1,63 +1,268 @@
 //! Tests for the evidence that an update requires of its new tasks.
 
+use swarm_api::readiness::{self, ContainerPort, ContainerPorts};
+use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{
-    DeployOutcome, DeployResult, FailureAction, ListeningSockets, NetworkAttachmentConfig,
+    DeployOutcome, DeployResult, FailureAction, HttpRoute, ReadinessCheck, ReadinessResult,
     RestartCondition, Revision, TaskObservations, UpdateOrder,
 };
 
-use super::updates::one_by_one;
+use super::updates::{active_images, one_by_one};
 use super::*;
 
-/// Makes the tasks of `web` listen on `addresses`, of which those of UDP end with `/udp`.
-fn report_sockets(world: &mut World, addresses: &[&str]) {
-    let mut sockets = ListeningSockets::default();
-    for address in addresses {
-        match address.strip_suffix("/udp") {
-            Some(address) => sockets.udp_addresses.push(address.to_owned()),
-            None => sockets.addresses.push((*address).to_owned()),
-        }
-    }
+const READY_TIMEOUT_SECS: i64 = 20;
+/// Time after which a `slow` application listens. It is longer than the ready timeout.
+const SLOW_START_SECS: u32 = 30;
+/// Interval at which the simulated nodes report.
+const TICK_SECS: u32 = 10;
+/// Time in which any update of these tests comes to rest.
+const SETTLE_SECS: u32 = 180;
 
-    for task in world.active_tasks("web") {
-        world.edit::<Task>(&task.id, |task| {
-            task.status.as_mut().unwrap().observations =
-                Some(TaskObservations { listening: Some(sockets.clone()), ..Default::default() });
-        });
+/// Returns the open ports of the task's application, and the status of its responses on port 80. The
+/// name of the image selects the application.
+fn application(world: &World, task: &Task) -> (Vec<u32>, u32) {
+    let started_at = UnixTime::from(task.status.as_ref().unwrap().timestamp.unwrap());
+    let has_loaded =
+        task.state() == TaskState::Running || world.now >= started_at + SLOW_START_SECS * SECOND;
+
+    // The oldest task whose container runs holds the lock.
+    let has_container =
+        |task: &Task| (TaskState::Starting..=TaskState::Running).contains(&task.state());
+    let leader = world.active_tasks("web").into_iter().find(has_container);
+    let is_leader = leader.is_some_and(|leader| leader.id == task.id);
+
+    match task.container().unwrap().image.as_str() {
+        "worker:1" | "worker:2" | "deaf:2" => (Vec::new(), 0),
+        "slow:2" if !has_loaded => (Vec::new(), 0),
+        "leader:1" | "leader:2" if !is_leader => (Vec::new(), 0),
+        // A call is in progress.
+        "on-demand:1" => (vec![80, 3000], 200),
+        "error:2" => (vec![80], 500),
+        _ => (vec![80], 200),
     }
 }
 
-/// Returns a service without published ports, whose task listens on 5432 and 53/udp.
-fn backend() -> World {
-    let mut world = World::new(&["a"]);
-    world.create_service("web", 1, |spec| {
-        let network = NetworkAttachmentConfig { target: "bridge".into(), ..Default::default() };
-        spec.task.as_mut().unwrap().networks.push(network);
+/// Does for a task what its node does.
+fn run_node(world: &World, task: &Task) {
+    let next = match task.desired_state() {
+        TaskState::Ready => TaskState::Ready,
+        TaskState::Running => task.state().max(TaskState::Starting),
+        _ => TaskState::Shutdown,
+    };
+    if next != task.state() {
+        return world.report_state(&task.id, next);
+    }
+    if next == TaskState::Ready {
+        return;
+    }
+
+    let check = task.readiness.as_ref().unwrap();
+    let (ports, status) = application(world, task);
+    let open: ContainerPorts = ports.into_iter().map(ContainerPort::Tcp).collect();
+    let is_requested = check.request.as_ref().is_some_and(|request| request.port == 80);
+    let mut result = ReadinessResult {
+        revision: check.revision,
+        listening: check.is_listening(&open),
+        http_status: if is_requested { status } else { 0 },
+        late: false,
+    };
+
+    let is_ready = check.find_problem(&result, None).is_none();
+    let started_at = UnixTime::from(task.status.as_ref().unwrap().timestamp.unwrap());
+    let is_overdue = world.now >= started_at + to_std(task.ready_timeout.as_ref().unwrap());
+    result.late =
+        !is_ready && (task.is_being_rechecked() || (next == TaskState::Starting && is_overdue));
+
+    if is_ready && next == TaskState::Starting {
+        world.report_state(&task.id, TaskState::Running);
+    } else if task.observations().and_then(|observed| observed.readiness) == Some(result) {
+        return;
+    }
+    world.edit::<Task>(&task.id, |task| {
+        task.status.as_mut().unwrap().observations =
+            Some(TaskObservations { readiness: Some(result), ..Default::default() });
     });
-    world.converge();
-    report_sockets(&mut world, &["0.0.0.0:5432", "0.0.0.0:53/udp"]);
+}
+
+/// Runs the orchestrator and the nodes for `seconds`.
+fn run_for(world: &mut World, seconds: u32) {
+    for _ in 0..seconds / TICK_SECS {
+        for _ in 0..100 {
+            let version = world.store.view().version();
+            world.run_passes();
+            for task in world.tasks("web").iter().filter(|task| task.occupies_node()) {
+                if !world.get_node(&task.node_id).is_down() {
+                    run_node(world, task);
+                }
+            }
+            if world.store.view().version() == version {
+                break;
+            }
+        }
+        world.now += TICK_SECS * SECOND;
+    }
+}
+
+fn config(order: UpdateOrder, action: FailureAction) -> UpdateConfig {
+    UpdateConfig {
+        order: order.into(),
+        failure_action: action.into(),
+        ready_timeout: seconds(READY_TIMEOUT_SECS),
+        ..one_by_one()
+    }
+}
+
+fn set_route(spec: &mut ServiceSpec, port: u32) {
+    spec.routes = vec![HttpRoute { host: "web.test".into(), port, ..HttpRoute::default() }];
+}
+
+/// Returns a cluster that runs `image`. Except for a worker, it has a route and publishes two ports.
+fn deployed(image: &str, replicas: u64, config: UpdateConfig) -> World {
+    let mut world = World::new(&["a", "b", "c"]);
+    world.create_service("web", replicas, |spec| {
+        task_template(spec).container.as_mut().unwrap().image = image.into();
+        set_update_config(spec, config);
+        if !image.starts_with("worker") {
+            publish_port(spec, 80, 8080);
+            publish_port(spec, 3000, 3000);
+            set_route(spec, 80);
+        }
+    });
+    run_for(&mut world, TICK_SECS);
     world
 }
 
-/// Returns the required ports of the newest task.
-fn required_ports(world: &mut World) -> Vec<String> {
-    world.run_passes();
-    let newest = world.tasks("web").into_iter().max_by_key(|task| task.created_index()).unwrap();
-    newest.ready_ports().iter().map(ToString::to_string).collect()
+/// Returns a service whose task listens and answers.
+fn backend() -> World {
+    deployed("plain:1", 1, one_by_one())
+}
+
+fn has_working_task(world: &World) -> bool {
+    let mut tasks = world.active_tasks("web").into_iter();
+    tasks.any(|task| task.state() >= TaskState::Starting && application(world, &task).1 == 200)
+}
+
+/// Updates `old` to `new`, and checks the outcome.
+fn check_release(old: &str, new: &str, replicas: u64, config: UpdateConfig, node_state: NodeState) {
+    let case = format!(
+        "{new}, {replicas} replicas, {:?}, {:?}, {node_state:?}",
+        config.order(),
+        config.failure_action()
+    );
+    let mut world = deployed(old, replicas, config);
+    world.set_node_state("c", node_state);
+    run_for(&mut world, 2 * TICK_SECS);
+
+    world.set_image("web", new);
+    run_for(&mut world, SETTLE_SECS);
+
+    let state = world.update_state("web");
+    let images = active_images(&world);
+    let rolls_back = config.failure_action() == FailureAction::FailureRollback;
+    let is_broken = matches!(new, "deaf:2" | "error:2");
+
+    if new == "leader:2" {
+        // Whether the new task gets the lock depends on the other tasks. One of them always has it.
+        assert!(has_working_task(&world), "{case}");
+    } else if rolls_back && (is_broken || new == "slow:2") {
+        assert_eq!(state, UpdateState::RollbackCompleted, "{case}");
+        assert_eq!(images, vec![old; replicas as usize], "{case}");
+    } else if is_broken {
+        // The late task keeps running, and no further old task has been stopped.
+        assert_eq!(state, UpdateState::UpdatePaused, "{case}");
+        assert_eq!(world.active_tasks("web").iter().filter(|t| t.is_late()).count(), 1, "{case}");
+        let stopped = usize::from(config.order() == UpdateOrder::StopFirst);
+        assert_eq!(
+            world.running_count("web"),
+            replicas as usize - stopped + lost_count(&world),
+            "{case}"
+        );
+    } else {
+        assert_eq!(state, UpdateState::UpdateCompleted, "{case}");
+        assert_eq!(images, vec![new; replicas as usize], "{case}");
+        assert!(world.tasks("web").iter().all(|task| !task.has_failed()), "{case}");
+    }
+}
+
+/// Returns the number of tasks that were running when their node went down.
+fn lost_count(world: &World) -> usize {
+    let running = world.tasks("web").into_iter().filter(|task| task.state() == TaskState::Running);
+    running.filter(|task| world.get_node(&task.node_id).is_down()).count()
 }
 
 #[test]
-fn internal_ports_remain_required_after_a_release_that_never_ran() {
-    let mut world = backend();
-    let first = world.tasks("web").remove(0);
-    world.set_image("web", "app:2");
-    assert_eq!(required_ports(&mut world), ["5432", "53/udp"]);
+fn only_working_releases_complete() {
+    for (old, new) in [
+        ("plain:1", "plain:2"),
+        ("plain:1", "slow:2"),
+        ("on-demand:1", "on-demand:2"),
+        ("leader:1", "leader:2"),
+        ("worker:1", "worker:2"),
+        ("plain:1", "deaf:2"),
+        ("plain:1", "error:2"),
+    ] {
+        for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+            for action in [FailureAction::FailurePause, FailureAction::FailureRollback] {
+                for replicas in [1, 3] {
+                    check_release(old, new, replicas, config(order, action), NodeState::NodeReady);
+                    check_release(old, new, replicas, config(order, action), NodeState::NodeDown);
+                }
+            }
+        }
+    }
+}
 
-    world.edit::<Task>(&first.id, |task| {
-        task.set_desired_state(TaskState::Shutdown);
-        task.status.as_mut().unwrap().set_state(TaskState::Shutdown);
+#[test]
+fn late_task_with_a_managed_volume_is_not_rolled_back() {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |spec| {
+        set_update_config(spec, config(UpdateOrder::StopFirst, FailureAction::FailureRollback));
+        with_volume(spec);
     });
-    world.set_image("web", "app:3");
-    assert_eq!(required_ports(&mut world), ["5432", "53/udp"]);
+    world.converge();
+    run_for(&mut world, TICK_SECS);
+
+    world.set_image("web", "slow:2");
+    run_for(&mut world, SETTLE_SECS);
+    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
+    assert_eq!(active_images(&world), ["slow:2"]);
+}
+
+#[test]
+fn change_that_keeps_the_tasks_is_an_update() {
+    for (port, action, expected) in [
+        (81, FailureAction::FailureRollback, UpdateState::RollbackCompleted),
+        (81, FailureAction::FailurePause, UpdateState::UpdatePaused),
+        (80, FailureAction::FailurePause, UpdateState::UpdateCompleted),
+    ] {
+        let mut world = deployed("plain:1", 1, config(UpdateOrder::StopFirst, action));
+        world.update_service("web", |spec| {
+            set_route(spec, port);
+            spec.routes[0].host = "new.test".into();
+        });
+        run_for(&mut world, 3 * TICK_SECS);
+
+        assert_eq!(world.update_state("web"), expected, "{port} {action:?}");
+        assert_eq!(world.tasks("web").len(), 1);
+    }
+}
+
+/// Returns the check of the newest task.
+fn newest_check(world: &mut World) -> ReadinessCheck {
+    world.run_passes();
+    world.tasks("web").pop().unwrap().readiness.unwrap()
+}
+
+#[test]
+fn release_that_never_listened_does_not_lower_the_bar() {
+    let mut world = backend();
+    world.set_image("web", "deaf:2");
+    run_for(&mut world, TICK_SECS);
+    assert_eq!(active_images(&world), ["deaf:2"]);
+
+    world.set_image("web", "plain:3");
+    let check = newest_check(&mut world);
+    assert!(check.must_listen && check.must_answer, "{check:?}");
     assert_eq!(world.tasks("web").len(), 3);
 }
 
@@ -89,21 +294,24 @@ fn update_waits_for_a_verdict_on_its_requests_and_pauses_if_they_fail() {
 }
 
 #[test]
-fn label_replaces_the_required_ports() {
-    for (value, expected) in [("9000", &["9000"][..]), ("none", &[][..])] {
+fn label_names_other_ports_or_none() {
+    for (value, ports, must_listen) in
+        [("9000", &["9000"][..], true), ("none", &["80", "3000"][..], false)]
+    {
         let mut world = backend();
-        world.set_image("web", "app:2");
-        world.edit::<Service>("web", |service| {
-            let template = service.spec.as_mut().unwrap().task.as_mut().unwrap();
-            let labels = &mut template.container.as_mut().unwrap().labels;
-            labels.insert(swarm_api::readiness::LABEL.into(), value.into());
+        world.update_service("web", |spec| {
+            let labels = &mut task_template(spec).container.as_mut().unwrap().labels;
+            labels.insert(readiness::LABEL.into(), value.into());
         });
-        assert_eq!(required_ports(&mut world), expected);
+
+        let check = newest_check(&mut world);
+        assert_eq!(check.ports, ports);
+        assert_eq!(check.must_listen, must_listen, "{value}");
     }
 }
 
 #[test]
-fn version_that_has_worked_need_not_serve_the_ports_of_a_later_one() {
+fn version_that_has_worked_inherits_no_requirement() {
     let mut world = backend();
     world.set_image("web", "app:0");
     world.edit::<Service>("web", |service| {
@@ -111,41 +319,10 @@ fn version_that_has_worked_need_not_serve_the_ports_of_a_later_one() {
         let spec = service.spec.clone();
         service.history.insert(0, Revision { spec, outcome, ..Revision::default() });
     });
-    assert_eq!(required_ports(&mut world), [""; 0]);
+
+    let check = newest_check(&mut world);
+    assert!(!check.must_listen && !check.must_answer, "{check:?}");
     assert_eq!(world.tasks("web").len(), 2);
-}
-
-/// Returns the new task after `change` to a service that publishes the container ports 80 and 81,
-/// and whose task listens on `addresses`.
-fn replacement(addresses: &[&str], change: impl Fn(&mut ServiceSpec) + Sync) -> Task {
-    let mut world = World::new(&["a"]);
-    world.create_service("web", 1, |spec| {
-        publish_port(spec, 80, 8080);
-        publish_port(spec, 81, 8081);
-    });
-    world.converge();
-    report_sockets(&mut world, addresses);
-
-    world.set_image("web", "app:2");
-    world.edit::<Service>("web", |service| change(service.spec.as_mut().unwrap()));
-    world.run_passes();
-    world.tasks("web").remove(1)
-}
-
-#[test]
-fn requires_only_the_published_ports_that_were_served() {
-    let task = replacement(&["0.0.0.0:80", "127.0.0.1:81", "0.0.0.0:9000"], |_| {});
-    assert_eq!((task.required_ports, task.ready_timeout), (vec![80], seconds(120)));
-    assert!(replacement(&[], |_| {}).required_ports.is_empty());
-}
-
-#[test]
-fn requirement_follows_a_published_port_to_its_new_target() {
-    let task = replacement(&["0.0.0.0:80"], |spec| {
-        spec.endpoint.as_mut().unwrap().ports[0].target = 90;
-        set_update_config(spec, UpdateConfig { ready_timeout: seconds(7), ..one_by_one() });
-    });
-    assert_eq!((task.required_ports, task.ready_timeout), (vec![90], seconds(7)));
 }
 
 #[test]

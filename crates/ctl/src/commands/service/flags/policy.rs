@@ -88,7 +88,7 @@ pub struct UpdatePolicyFlags {
     /// Time to watch each updated task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_monitor: Option<Duration>,
-    /// Time for an updated task to listen on the ports that the old one serves (default: 2m)
+    /// Time for an updated task to become ready (default: 2m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     update_ready_timeout: Option<Duration>,
     /// Action on update failure (default: pause)
@@ -135,7 +135,7 @@ pub struct RollbackPolicyFlags {
     /// Time to watch each rolled-back task for failures (default: 5s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_monitor: Option<Duration>,
-    /// Time for a rolled-back task to listen on the ports that the old one serves (default: 2m)
+    /// Time for a rolled-back task to become ready (default: 2m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     rollback_ready_timeout: Option<Duration>,
     /// Action on rollback failure (default: pause)

@@ -459,29 +459,6 @@ fn completed_revision_fails_and_recovers_with_its_requests() {
 }
 
 #[test]
-fn revision_fails_with_the_first_crash_of_a_task_that_never_listened() {
-    run(async {
-        let mut shop = Shop::new();
-        shop.release("app:1", PAUSE, 20).await;
-        shop.release("app:2", PAUSE, 60).await;
-        let task = shop.running_task();
-        shop.world.edit::<Service>(&task.service_id, |service| {
-            let route = swarm_api::HttpRoute { port: 80, ..Default::default() };
-            service.spec.as_mut().unwrap().routes = vec![route];
-        });
-
-        shop.world.report_state(&task.id, TaskState::Failed);
-        shop.world.edit::<Task>(&task.id, |task| {
-            let listening = Some(swarm_api::ListeningSockets::default());
-            task.status.as_mut().unwrap().observations =
-                Some(TaskObservations { listening, ..TaskObservations::default() });
-        });
-        shop.advance(1).await;
-        assert_eq!(shop.results().await, ["succeeded", "failed"]);
-    });
-}
-
-#[test]
 fn remedy_names_the_signal_of_a_crash() {
     run(async {
         let mut shop = Shop::new();

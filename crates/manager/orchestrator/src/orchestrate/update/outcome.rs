@@ -9,9 +9,10 @@ use swarm_api::{
     DeployOutcome, DeployResult, FailureAction, RequestVerdict, Service, Task, TaskState,
     UpdateState, defaults,
 };
+use swarm_spec::volume::claim::{self, Claim};
 
 use super::slot::SlotUpdate;
-use super::status::{set_status, stop_first_suffix};
+use super::status::{pause_until_ready, set_status, stop_first_suffix};
 use super::{RollingUpdate, running_since};
 use crate::orchestrate::{dependents, reference};
 use crate::pass::Pass;
@@ -24,11 +25,7 @@ use crate::volume::sharing;
 impl RollingUpdate<'_> {
     /// Pauses the update when only slots that cannot be retried remain.
     pub fn pause(&self, pass: &mut Pass<'_>, slot_name: &str) {
-        let (state, operation) = if self.rolling_back {
-            (UpdateState::RollbackPaused, "rollback")
-        } else {
-            (UpdateState::UpdatePaused, "update")
-        };
+        let (state, operation) = self.paused_state();
         let message = format!(
             "{operation} paused: the new task of {slot_name} failed and its restart policy allows \
              no retry; the old task keeps running"
@@ -94,6 +91,47 @@ impl RollingUpdate<'_> {
         run_time <= self.monitor_period()
     }
 
+    /// Applies the failure action if too many tasks are late. Breaks if the update must not advance.
+    pub fn check_late_tasks(&self, pass: &mut Pass<'_>, slots: &[SlotUpdate]) -> ControlFlow<()> {
+        let tasks = || slots.iter().flat_map(|slot| &slot.up_to_date_tasks);
+        let Some(task) = self.service.late_task(tasks()) else { return ControlFlow::Continue(()) };
+
+        let ratio = tasks().filter(|task| task.is_late()).count() as f32 / slots.len() as f32;
+        if self.config.failure_action() == FailureAction::FailureContinue
+            || ratio <= self.config.max_failure_ratio
+        {
+            return ControlFlow::Continue(());
+        }
+
+        let reason = format!("because {}", task.describe_late());
+        if self.rolls_back() && self.may_roll_back_for(task) {
+            start_rollback(pass, self.service.clone(), &reason);
+        } else {
+            let (state, operation) = self.paused_state();
+            let message =
+                format!("{operation} paused {reason}; it continues when the task is ready");
+            pause_until_ready(pass, self.service, state, &message);
+        }
+        ControlFlow::Break(())
+    }
+
+    /// Returns whether a rollback is a safe remedy for the late `task`.
+    fn may_roll_back_for(&self, task: &Task) -> bool {
+        // A new task may be late because it is migrating its data, and must not be stopped.
+        if !task.is_being_rechecked() {
+            return !claim::first_slot_claims(self.service).iter().any(Claim::is_stateful);
+        }
+
+        // A setting of the cluster can change the routes of Traefik labels. The previous spec is then
+        // unrelated to the failure.
+        let Some(spec) = &self.service.spec else { return false };
+        self.service.previous_spec.as_ref().is_some_and(|previous| {
+            previous.routes != spec.routes
+                || previous.endpoint != spec.endpoint
+                || previous.annotations != spec.annotations
+        })
+    }
+
     /// Acts on the leader's verdict on the responses of the new tasks. Breaks if the update must not
     /// advance. The next verdict changes the service, which causes another pass.
     pub fn check_requests(&self, pass: &mut Pass<'_>) -> ControlFlow<()> {
@@ -113,21 +151,31 @@ impl RollingUpdate<'_> {
     /// Handles a failure of the update: starts a rollback if configured and possible, and otherwise
     /// pauses it. `reason` completes the status message, as in "update paused because ...".
     pub fn roll_back_or_pause(&self, pass: &mut Pass<'_>, reason: &str) {
-        let operation = if self.rolling_back { "rollback" } else { "update" };
-        // A restart for a dependency has not changed the spec. A rollback would instead undo the
-        // user's last update.
-        let rolls_back = !self.rolling_back
-            && self.config.failure_action() == FailureAction::FailureRollback
-            && !dependents::is_dependency_restart(self.service);
         let service = self.service.clone();
-
-        if rolls_back && service.previous_spec.is_some() {
+        if self.rolls_back() {
             return start_rollback(pass, service, reason);
         }
 
-        let state =
-            if self.rolling_back { UpdateState::RollbackPaused } else { UpdateState::UpdatePaused };
+        let (state, operation) = self.paused_state();
         set_status(pass, service, state, &format!("{operation} paused {reason}"));
+    }
+
+    /// Returns whether a failure starts a rollback. A restart for a dependency has not changed the
+    /// spec, so a rollback would instead undo the user's last update.
+    fn rolls_back(&self) -> bool {
+        !self.rolling_back
+            && self.config.failure_action() == FailureAction::FailureRollback
+            && !dependents::is_dependency_restart(self.service)
+            && self.service.previous_spec.is_some()
+    }
+
+    /// Returns the state after a pause, and the name of the paused operation.
+    fn paused_state(&self) -> (UpdateState, &'static str) {
+        if self.rolling_back {
+            (UpdateState::RollbackPaused, "rollback")
+        } else {
+            (UpdateState::UpdatePaused, "update")
+        }
     }
 }
 
@@ -176,15 +224,17 @@ fn rolled_back(pass: &Pass<'_>, service: &Service, reason: &str) -> DeployOutcom
     let tasks = pass.tasks_of_service(service.id()).filter(|task| service.is_current_task(task));
     let failed = tasks.filter(|task| self_terminated(task)).max_by_key(|task| status_time(task));
 
-    // Tasks that fail their requests keep running.
+    // Tasks that are late or fail their requests keep running.
+    let late = service.late_task(pass.tasks_of_service(service.id()));
     let request_failure = service.request_failure();
     let serving = service.newest_running_task(pass.tasks_of_service(service.id()));
-    let logged = failed.or(serving.filter(|_| request_failure.is_some()));
+    let logged = late.or(failed).or(serving.filter(|_| request_failure.is_some()));
 
     DeployOutcome {
         result: DeployResult::RolledBack.into(),
-        reason: match failed {
-            Some(task) if service.canary.is_none() => task.describe_failure(),
+        reason: match (late, failed) {
+            (Some(task), _) => task.describe_late(),
+            (None, Some(task)) if service.canary.is_none() => task.describe_failure(),
             _ => request_failure.unwrap_or_else(|| reason.to_owned()),
         },
         finished_at: Some(pass.now.into()),

@@ -13,6 +13,39 @@ pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
     set_progress_message(pass, &service, wait_reason);
 }
 
+/// Pauses the update or rollback until no task is late. `state` is the paused state.
+pub fn pause_until_ready(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    state: UpdateState,
+    message: &str,
+) {
+    let mut service = service.clone();
+    service.update_status = Some(UpdateStatus {
+        message: message.to_owned(),
+        reason: message.to_owned(),
+        resumes_when_ready: true,
+        ..next_status(pass, &service, state)
+    });
+    pass.put_service(service);
+}
+
+/// Continues a paused update or rollback. It keeps its start, so that its earlier tasks still count.
+pub fn resume(pass: &mut Pass<'_>, service: &Service) {
+    let mut service = service.clone();
+    let Some(status) = service.update_status.as_mut() else { return };
+
+    let (state, message) = match status.state() {
+        UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback in progress"),
+        _ => (UpdateState::Updating, "update in progress"),
+    };
+    status.set_state(state);
+    message.clone_into(&mut status.message);
+    status.reason.clear();
+    status.resumes_when_ready = false;
+    pass.put_service(service);
+}
+
 /// Updates the status message with the reason the update is waiting, if any.
 pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason: Option<&str>) {
     let suffix = match wait_reason {
@@ -78,6 +111,7 @@ fn next_status(pass: &Pass<'_>, service: &Service, state: UpdateState) -> Update
         completed_at: if done { now } else { None },
         started_index: if is_start { pass.view.version() } else { previous.started_index },
         requests: if is_start { None } else { previous.requests },
+        resumes_when_ready: false,
         ..previous
     }
 }

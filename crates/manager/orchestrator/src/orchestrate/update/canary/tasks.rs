@@ -7,7 +7,7 @@ use swarm_api::{Service, Task, TaskState};
 
 use crate::pass::Pass;
 use crate::slot::new_task::create_task;
-use crate::slot::readiness::require_served_ports;
+use crate::slot::readiness::take_over_requirements;
 use crate::slot::serving::{SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{Slot, replicas, self_terminated, target_state};
@@ -53,11 +53,13 @@ pub fn serving_count(pass: &Pass<'_>, service: &Service) -> u64 {
 /// Describes the last failure if more canary tasks have failed than the update tolerates. Unlike in
 /// a rolling update, a failure counts even after the monitor period.
 pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
-    let failed: Vec<&Task> = canary_tasks(pass, service).filter(|t| self_terminated(t)).collect();
+    let failed: Vec<&Task> =
+        canary_tasks(pass, service).filter(|t| self_terminated(t) || t.is_late()).collect();
     let last = failed.iter().max_by_key(|task| pass.creation_order(task))?;
     let tolerated = service.update_config().map_or(0.0, |config| config.max_failure_ratio);
     let ratio = failed.len() as f32 / replicas(service).max(1) as f32;
-    if ratio > tolerated { Some(last.describe_failure()) } else { None }
+    let failure = if last.is_late() { last.describe_late() } else { last.describe_failure() };
+    (ratio > tolerated).then_some(failure)
 }
 
 /// Handles the canary tasks that are not part of a release in progress. The running tasks of a
@@ -122,6 +124,6 @@ pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
         // A promotion lets this task replace the regular one without a further check.
         let replaced = regular_tasks(pass, service).filter(|task| task.slot == number);
         let replaced: Vec<Task> = replaced.cloned().collect();
-        require_served_ports(pass, service, &id, &replaced);
+        take_over_requirements(pass, service, &id, &replaced);
     }
 }

@@ -1,0 +1,258 @@
+//! Runs the readiness check of a task: lists its sockets, and requests its route.
+//!
+//! The node only reports the result. It never stops a task that is late, because the task may be
+//! migrating its data. The managers apply the failure action of the update.
+
+use std::future::pending;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use swarm_api::readiness::ContainerPort;
+use swarm_api::time::to_std_or;
+use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
+use swarm_engine::HealthState;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ContainerController;
+
+/// Time for which a task that need not listen still waits for its port. Without it, scaling up would
+/// send connections to a server that is about to listen.
+const LISTEN_GRACE: Duration = Duration::from_secs(5);
+/// Like [`LISTEN_GRACE`], for a port that only the image exposes. Workers often share such an image.
+const EXPOSED_LISTEN_GRACE: Duration = Duration::from_secs(2);
+/// Time that a running task has to pass a changed check. It is short, because the site may be down.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which the wait is shown. Each message is a write to the replicated store.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
+
+/// Bounds of the interval between listings of the sockets, which grows with the time waited.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_DIVISOR: u32 = 16;
+/// Interval between attempts after an error response, and for a task that is late.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time that a task has to send the status of its response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which the rest of a response is read, so that the server logs no broken connection.
+const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+const MAX_BODY_BYTES: u64 = 1 << 20;
+const USER_AGENT: &str = "swarmd-readiness";
+
+impl ContainerController {
+    /// Returns the check as last assigned. A change of ports or routes replaces it.
+    pub(super) fn readiness_check(&self) -> ReadinessCheck {
+        let assignments = self.node.assignments.borrow().clone();
+        let assigned = assignments.as_ref().and_then(|all| all.tasks.get(self.task.id()));
+        let check = assigned.map_or(&self.task.readiness, |task| &task.readiness);
+        check.clone().unwrap_or_default()
+    }
+
+    /// Waits until the task passes its check, however long that takes. `health` is the first verdict
+    /// of its health check.
+    pub(super) async fn wait_for_readiness(&self, health: HealthState) {
+        if !self.has_own_sockets() {
+            return;
+        }
+
+        let is_healthy = health == HealthState::Healthy;
+        let grace = if is_healthy { Duration::ZERO } else { self.listen_grace().await };
+        let limit = to_std_or(self.task.ready_timeout.as_ref(), defaults::READY_TIMEOUT);
+        let started_at = Instant::now();
+
+        loop {
+            // A health check replaces the ports, and a task that has been ready needs no new proof.
+            let is_restarted = self.is_restarted.load(Ordering::SeqCst);
+            let mut check = self.readiness_check();
+            check.must_listen &= !is_healthy && !is_restarted;
+            check.must_answer &= !is_restarted;
+
+            let mut result = self.run_check(&check).await;
+            let problem = self.find_problem(&check, &result);
+            let waited = started_at.elapsed();
+            result.late = problem.is_some() && (waited >= limit || self.readiness_result().late);
+            self.record_readiness(result);
+
+            match problem {
+                None if result.listening || waited >= grace => return,
+                Some(problem) if result.late => {
+                    let limit = duration::format(limit);
+                    self.progress.send_replace(format!("not ready after {limit}: {problem}"));
+                }
+                Some(problem) if waited >= REPORT_DELAY => {
+                    self.progress.send_replace(format!("not ready yet: {problem}"));
+                }
+                Some(_) | None => {}
+            }
+
+            let poll_interval = (waited / POLL_DIVISOR).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+            let is_retry = result.late || result.http_status != 0;
+            sleep(if is_retry { RETRY_INTERVAL } else { poll_interval }).await;
+        }
+    }
+
+    async fn listen_grace(&self) -> Duration {
+        if !self.readiness_check().ports.is_empty() {
+            return LISTEN_GRACE;
+        }
+
+        let has_network = self.has_sandbox() && self.first_network_target().is_some();
+        if has_network && !self.exposed_ports().await.is_empty() {
+            return EXPOSED_LISTEN_GRACE;
+        }
+        Duration::ZERO
+    }
+
+    /// Waits until the managers assign a check that has no result yet.
+    pub(super) async fn readiness_check_changed(&self) {
+        let mut assignments = self.node.assignments.clone();
+        while self.readiness_check().revision <= self.readiness_result().revision {
+            if assignments.changed().await.is_err() {
+                pending::<()>().await;
+            }
+        }
+    }
+
+    /// Keeps the result of a running task current, because it decides what the next task must pass.
+    pub(super) async fn observe_readiness(&self) {
+        let check = self.readiness_check();
+        let mut result = self.readiness_result();
+        if check.revision > result.revision {
+            return self.recheck(&check).await;
+        }
+
+        self.observe_sockets(&check).await;
+        result.listening = check.is_listening(&self.observed_open_ports());
+
+        // In a first deployment, the application may answer only once its database is up.
+        if !check.is_answered(&result) && (result.late || self.is_starting_up()) {
+            result.http_status = self.request_route(&check).await.unwrap_or(0);
+        }
+        result.late &= self.find_problem(&check, &result).is_some();
+        self.record_readiness(result);
+    }
+
+    /// Runs a changed check on a running task until the task passes it or is late.
+    async fn recheck(&self, check: &ReadinessCheck) {
+        let started_at = Instant::now();
+        loop {
+            let mut result = self.run_check(check).await;
+            result.late = self.find_problem(check, &result).is_some();
+            if !result.late || started_at.elapsed() >= RECHECK_TIMEOUT {
+                return self.record_readiness(result);
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn run_check(&self, check: &ReadinessCheck) -> ReadinessResult {
+        self.observe_sockets(check).await;
+        let listening = check.is_listening(&self.observed_open_ports());
+        let http_status = self.request_route(check).await.unwrap_or(0);
+        ReadinessResult { revision: check.revision, listening, http_status, late: false }
+    }
+
+    fn find_problem(&self, check: &ReadinessCheck, result: &ReadinessResult) -> Option<String> {
+        let observer = self.observer.lock();
+        check.find_problem(result, observer.current.listening.as_ref())
+    }
+
+    fn readiness_result(&self) -> ReadinessResult {
+        self.observer.lock().current.readiness.unwrap_or_default()
+    }
+
+    fn record_readiness(&self, result: ReadinessResult) {
+        // A task with nothing to report causes no write.
+        let is_empty = result == ReadinessResult::default();
+        self.observer.lock().current.readiness = if is_empty { None } else { Some(result) };
+    }
+
+    /// Sends the check's request from within the task's network namespace, to the address that the
+    /// proxies use. Returns the status, or `None` if there is no request or no response.
+    async fn request_route(&self, check: &ReadinessCheck) -> Option<u32> {
+        let request = check.request.as_ref()?;
+        if !self.observed_open_ports().contains(&ContainerPort::Tcp(request.port)) {
+            return None;
+        }
+
+        let address = SocketAddr::new(self.ingress_address()?, request.port.try_into().ok()?);
+        let created = self.node.networks.run_in_sandbox(self.task.id(), TcpSocket::new_v4).await;
+        let socket = created.ok()?.ok()?;
+        let stream = timeout(RESPONSE_TIMEOUT, socket.connect(address)).await.ok()?.ok()?;
+        fetch_status(stream, request).await
+    }
+
+    fn ingress_address(&self) -> Option<IpAddr> {
+        let assignments = self.node.assignments.borrow().clone()?;
+        let ingress_id = assignments.ingress()?.id();
+
+        let networks = self.networks();
+        let attachment = networks.iter().find(|network| network.network_id() == ingress_id)?;
+        attachment.address.parse().ok()
+    }
+}
+
+/// Sends `request` and returns the status of the response, or `None` if no HTTP response arrives.
+async fn fetch_status(mut stream: TcpStream, request: &ReadinessRequest) -> Option<u32> {
+    // Without X-Forwarded-Proto, many applications redirect to HTTPS before they do any work.
+    let ReadinessRequest { host, path, .. } = request;
+    let scheme = if request.https { "https" } else { "http" };
+    let head = format!(
+        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n\
+         X-Forwarded-Proto: {scheme}\r\nConnection: close\r\n\r\n"
+    );
+    timeout(RESPONSE_TIMEOUT, stream.write_all(head.as_bytes())).await.ok()?.ok()?;
+
+    let mut status_line = [0_u8; "HTTP/1.1 200".len()];
+    timeout(RESPONSE_TIMEOUT, stream.read_exact(&mut status_line)).await.ok()?.ok()?;
+
+    let mut rest = stream.take(MAX_BODY_BYTES);
+    let mut discarded = tokio::io::sink();
+    let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut rest, &mut discarded)).await;
+
+    let (version, status) = std::str::from_utf8(&status_line).ok()?.split_once(' ')?;
+    if version.starts_with("HTTP/1.") { status.parse().ok() } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn request_names_the_host_and_returns_the_status() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let request = ReadinessRequest {
+            host: "shop.test".into(),
+            path: "/up".into(),
+            ..ReadinessRequest::default()
+        };
+
+        for (response, expected) in [
+            ("HTTP/1.0 503 Busy\r\n\r\n", Some(503)),
+            ("220 mail.test ESMTP\r\n", None),
+            ("", None),
+        ] {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let server = async {
+                let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+                let mut head = String::new();
+                while !head.ends_with("\r\n\r\n") {
+                    assert_ne!(connection.read_line(&mut head).await.unwrap(), 0);
+                }
+                connection.write_all(response.as_bytes()).await.unwrap();
+                head
+            };
+
+            let (status, head) = tokio::join!(fetch_status(stream, &request), server);
+            assert_eq!(status, expected, "{response}");
+            let start = "GET /up HTTP/1.1\r\nHost: shop.test\r\nUser-Agent: swarmd-readiness\r\n";
+            assert!(head.starts_with(start), "{head}");
+        }
+    }
+}
