@@ -285,7 +285,7 @@ fn release_must_serve_the_requests_of_its_routes(f: &Fixture) {
     };
 
     let created = f.deploy("api", "", &routed(200, "rollback").replace("20s", "0s")).ok();
-    assert!(created.contains("listened on 80; responses were not checked"), "{created}");
+    assert!(created.contains("api_web: 1 task is running and listening on port 80"), "{created}");
 
     under_route_load(&addresses, "web.test", 10, || {
         let error = f.deploy("api", "-q", &routed(500, "rollback")).failure();

@@ -2,11 +2,8 @@
 //! state it, so that neither claims more than was observed.
 
 use crate::object::Stored;
-use crate::readiness::ContainerPorts;
+use crate::readiness::{ContainerPorts, describe_ports};
 use crate::{RequestCheck, RequestVerdict, Service, Task, TaskState};
-
-const RESPONSES_UNCHECKED: &str =
-    "responses were not checked, for lack of a health check or of requests to a route";
 
 impl Service {
     /// Returns how the tasks of the last update have responded to the requests of routes.
@@ -35,35 +32,45 @@ impl Service {
         serving.max_by_key(|task| task.created_index())
     }
 
-    /// States what all running tasks of a converged service have shown, and what is unknown. Returns
-    /// `None` for a job, whose exit code is its result, and if no task runs.
+    /// States what the running tasks of a converged service have shown, as in `2 tasks are running and
+    /// listening on port 80`. Returns `None` for a job, whose exit code is its result, and if no task runs.
     pub fn describe_verification(&self, tasks: &[&Task]) -> Option<String> {
         let running: Vec<&Task> = tasks.iter().copied().filter(|t| self.is_serving(t)).collect();
         if running.is_empty() || self.is_job() {
             return None;
         }
 
-        let mut facts = vec!["tasks kept running".to_owned()];
-        let ports: Vec<String> = common_ports(&running).iter().map(ToString::to_string).collect();
-        if !ports.is_empty() {
-            facts.push(format!("listened on {}", ports.join(" and ")));
-        }
-
+        let subject = match running.len() {
+            1 => "1 task is".to_owned(),
+            count => format!("{count} tasks are"),
+        };
         let is_health_checked =
             running.iter().all(|task| task.observations().is_some_and(|seen| seen.health_checked));
-        if is_health_checked {
-            facts.push("passed their health check".to_owned());
+        let state = if is_health_checked { "healthy" } else { "running" };
+        let mut text = format!("{subject} {state}");
+
+        let mut ports = common_ports(&running);
+        let public = self.public_ports();
+        ports.retain(|port| public.is_empty() || public.contains(port));
+        if !ports.is_empty() {
+            text = format!("{text} and listening on {}", describe_ports(&ports));
         }
 
-        let RequestCheck { requests, errors, .. } = self.request_check();
-        if requests > 0 {
-            facts
-                .push(format!("served {} of {requests} requests", requests.saturating_sub(errors)));
+        if let Some(response) = self.describe_response(&running) {
+            text = format!("{text}; {response}");
         }
+        Some(text)
+    }
 
-        let facts = facts.join(", ");
-        let has_responses = is_health_checked || requests > 0;
-        Some(if has_responses { facts } else { format!("{facts}; {RESPONSES_UNCHECKED}") })
+    /// Describes the response of the newest task to the request for its route, if there was one.
+    fn describe_response(&self, running: &[&Task]) -> Option<String> {
+        let task = self.newest_running_task(running.iter().copied())?;
+        let check = task.readiness.as_ref()?;
+        let request = check.request.as_ref()?;
+
+        let result = task.readiness_result();
+        let has_response = result.revision == check.revision && result.http_status != 0;
+        has_response.then(|| request.describe(&result))
     }
 
     fn is_serving(&self, task: &Task) -> bool {
@@ -101,11 +108,11 @@ mod tests {
         assert_eq!(service.describe_verification(&[]), None);
         assert_eq!(
             service.describe_verification(&[&healthy]).unwrap(),
-            "tasks kept running, listened on 80 and 81, passed their health check"
+            "1 task is healthy and listening on ports 80, 81"
         );
         assert_eq!(
             service.describe_verification(&[&healthy, &unchecked]).unwrap(),
-            format!("tasks kept running, listened on 80; {RESPONSES_UNCHECKED}")
+            "2 tasks are running and listening on port 80"
         );
     }
 }

@@ -97,7 +97,7 @@ async fn track_until_final(
                 }
                 if !options.quiet {
                     for (name, evidence) in waiter.verifications() {
-                        output::line(format_args!("verified {name}: {evidence}"))?;
+                        output::line(format_args!("{name}: {evidence}"))?;
                     }
                 }
                 return report_results(client, waiter.rollouts(), options.quiet).await;

@@ -70,11 +70,17 @@ impl FailureQueue {
 
             // A revision's outcome refers to the task's failure record, so it bypasses the rate
             // limit.
-            for task_id in new_outcome_tasks(change) {
-                if let Some(task) = view.get::<Task>(Id::new(task_id))
+            for outcome in new_failed_outcomes(change) {
+                if let Some(task) = view.get::<Task>(Id::new(&outcome.task_id))
                     && self.pending.len() < MAX_PENDING
                 {
-                    self.pending.push_back(describe(view, task, now));
+                    let mut failure = describe(view, task, now);
+                    // A task that is late or fails its requests has reported no error.
+                    if !has_failed(task) && task.state() != TaskState::Complete {
+                        failure.reason.clone_from(&outcome.reason);
+                        sanitize::truncate_middle(&mut failure.reason, MAX_REASON_BYTES);
+                    }
+                    self.pending.push_back(failure);
                 }
             }
 
@@ -137,16 +143,21 @@ fn describe(view: &View, task: &Task, now: UnixTime) -> TaskFailure {
     }
 }
 
-/// Returns the IDs of the failed tasks that this change adds to the outcomes of a service or stack.
-fn new_outcome_tasks(change: &Change) -> Vec<&str> {
+/// Returns the outcomes of a service or stack with a failed task that is new in this change.
+fn new_failed_outcomes(change: &Change) -> Vec<&DeployOutcome> {
     // The arguments are inferred as a service and a stack, so at most one of them is `Some`.
-    let old = outcome_tasks(change.old(), change.old());
-    let mut new = outcome_tasks(change.object(), change.object());
-    new.retain(|id| change.action != Action::Removed && !old.contains(id));
+    let old = failed_outcomes(change.old(), change.old());
+    let mut new = failed_outcomes(change.object(), change.object());
+    new.retain(|outcome| {
+        change.action != Action::Removed && old.iter().all(|known| known.task_id != outcome.task_id)
+    });
     new
 }
 
-fn outcome_tasks<'a>(service: Option<&'a Service>, stack: Option<&'a Stack>) -> Vec<&'a str> {
+fn failed_outcomes<'a>(
+    service: Option<&'a Service>,
+    stack: Option<&'a Stack>,
+) -> Vec<&'a DeployOutcome> {
     let mut outcomes: Vec<&DeployOutcome> = Vec::new();
     if let Some(service) = service {
         outcomes.extend(service.history.iter().filter_map(|revision| revision.outcome.as_ref()));
@@ -156,7 +167,7 @@ fn outcome_tasks<'a>(service: Option<&'a Service>, stack: Option<&'a Stack>) -> 
     }
 
     outcomes.retain(|outcome| outcome.result().is_failure() && !outcome.task_id.is_empty());
-    outcomes.into_iter().map(|outcome| outcome.task_id.as_str()).collect()
+    outcomes
 }
 
 /// The restarts since the last sample, by service ID. Clones share them.

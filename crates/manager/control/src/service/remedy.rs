@@ -154,5 +154,5 @@ pub(super) fn reached_limit(task: &Task) -> Option<(String, &'static str)> {
 
 /// Returns the remedy for a failure that only the application can explain.
 pub(super) fn read_log(service: &Service) -> String {
-    format!("correct what the error or 'swarmctl service logs {}' names", service.name())
+    format!("see 'swarmctl service logs {}'", service.name())
 }

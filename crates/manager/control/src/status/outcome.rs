@@ -74,7 +74,7 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
             finished_at,
             reason,
             verified: match service.replicas() {
-                Some(0) => "nothing, because it has zero replicas".to_owned(),
+                Some(0) => "it has zero replicas".to_owned(),
                 _ => service.describe_verification(&tasks).unwrap_or_default(),
             },
             ..DeployOutcome::new(DeployResult::Succeeded)

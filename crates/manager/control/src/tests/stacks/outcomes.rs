@@ -441,7 +441,7 @@ fn completed_revision_fails_and_recovers_with_its_requests() {
         shop.release("app:1", PAUSE, 20).await;
         shop.release("app:2", PAUSE, 60).await;
         let outcome = get(&shop.context).await.revisions.pop().unwrap().outcome.unwrap();
-        assert!(outcome.verified.contains("responses were not checked"), "{outcome:?}");
+        assert!(outcome.verified.ends_with(" running"), "{outcome:?}");
 
         let id = shop.running_task().service_id;
         for (verdict, expected) in [
