@@ -40,3 +40,22 @@ fn rollback_does_not_restore_routes_without_an_ingress_network() {
     let reason = fail_update(add_route, |world| world.remove::<Network>("ingress"));
     assert!(reason.contains("require an ingress network"), "{reason}");
 }
+
+#[test]
+fn first_route_does_not_stop_the_only_task_first() {
+    let mut world = world_with_service(1, one_by_one());
+    world.update_service("web", add_route);
+    // The control API starts a new version for the first route.
+    world.edit::<Service>("web", |web| web.spec_version += 1);
+
+    for _ in 0..5 {
+        world.run_passes();
+        let active = world.active_tasks("web");
+        assert!(active.iter().any(|task| task.state() == TaskState::Running), "{active:?}");
+        world.run_agents();
+    }
+
+    world.advance_secs(60);
+    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
+    assert_eq!(world.tasks("web").len(), 2);
+}
