@@ -7,7 +7,6 @@
 
 mod down_node;
 mod load;
-mod outdated_node;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

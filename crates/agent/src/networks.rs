@@ -16,7 +16,6 @@ pub mod drain;
 mod floating;
 pub(crate) mod flows;
 pub(crate) mod host_network;
-pub(crate) mod in_flight;
 pub mod interface;
 pub mod listeners;
 mod paths;
@@ -45,7 +44,7 @@ use swarm_api::{
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
     Attachment, HostPort, Member, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox,
-    SilentPorts, TunnelPaths, UsernsConfig,
+    TunnelPaths, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -61,7 +60,6 @@ use crate::networks::attachments::OnDemandNetwork;
 use crate::networks::changes::Changes;
 use crate::networks::down_nodes::DownNodes;
 use crate::networks::drain::AppliedVersion;
-use crate::networks::in_flight::InFlight;
 use crate::networks::plan::PlanError;
 use crate::networks::refcount::{NETWORK_TIMEOUT, NetworkRefs};
 
@@ -116,7 +114,6 @@ struct Shared {
     ref_counts: NetworkRefs,
     /// Version of the assignments that was last applied.
     applied: watch::Sender<AppliedVersion>,
-    in_flight: watch::Sender<InFlight>,
     /// The network policies that the data plane has received.
     policies: watch::Sender<ById<Service, NetworkPolicyAssignment>>,
     /// The handovers that new host ports get, by service name.
@@ -237,7 +234,6 @@ impl Networks {
             sandboxes,
             ref_counts: NetworkRefs::default(),
             applied: watch::Sender::default(),
-            in_flight: watch::Sender::default(),
             policies: watch::Sender::default(),
             host_port_handovers: watch::Sender::default(),
             applied_handovers: Mutex::default(),
@@ -279,11 +275,6 @@ impl Networks {
         self.shared.applied.subscribe()
     }
 
-    /// Subscribes to the former backends to which this node still has packets in flight.
-    pub(crate) fn in_flight(&self) -> watch::Receiver<InFlight> {
-        self.shared.in_flight.subscribe()
-    }
-
     /// Opens the namespace of the ingress network, if that network is set up.
     pub(crate) fn ingress_namespace(&self, assignments: &Assignments) -> Option<NetNs> {
         let id = assignments.ingress()?.id();
@@ -318,15 +309,13 @@ impl Networks {
             self.apply_loop(assignments, cache).await;
             shutdown.cancel();
         };
-        let track = in_flight::track(&self.shared.net, &self.shared.in_flight);
 
         tokio::join!(
             apply,
             self.watch_host(watched, &shutdown),
             shutdown.run_until_cancelled(self.watch_paths()),
             shutdown.run_until_cancelled(self.watch_vxlan_paths()),
-            shutdown.run_until_cancelled(self.run_floating_addresses()),
-            shutdown.run_until_cancelled(track)
+            shutdown.run_until_cancelled(self.run_floating_addresses())
         );
     }
 
@@ -394,10 +383,6 @@ impl Networks {
     /// Publishes the version of `assignments`, for which stopping tasks wait. A network that has
     /// never worked forwards nothing, so its failure does not withhold the version.
     fn report_applied(&self, assignments: &Assignments) {
-        self.shared
-            .in_flight
-            .send_modify(|state| state.record_applied(&assignments.endpoints, Instant::now()));
-
         let applied = AppliedVersion::of(assignments);
         self.shared.applied.send_if_modified(|current| {
             let is_different = *current != applied;
@@ -659,19 +644,6 @@ impl Networks {
     /// Returns the task's address on the default bridge, if any.
     pub fn default_bridge_address(&self, task_id: &Id<Task>) -> Option<IpAddr> {
         self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
-    }
-
-    /// Makes a task that is about to stop ignore new connections. Does nothing if the task has no
-    /// network namespace.
-    pub async fn silence_ports(
-        &self,
-        task_id: &Id<Task>,
-        ports: SilentPorts,
-    ) -> Result<(), NetworksError> {
-        match self.shared.net.silence_ports(task_id, ports).await {
-            Ok(()) | Err(NetError::UnknownSandbox(_)) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
     }
 
     /// Removes a task's network namespace if it exists.

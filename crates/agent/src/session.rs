@@ -238,13 +238,12 @@ async fn run_session(
     // The session ends when any of its activities fails.
     let networks = config.networks.applied();
     let proxy = config.http_proxy.state();
-    let in_flight = config.networks.in_flight();
     let problems = Mutex::new(None);
     let heartbeats =
         send_heartbeats(config, client.clone(), &session_id, heartbeat_period, &problems);
     tokio::select! {
         never = run_checks(&config.doctor, &problems) => match never {},
-        result = report_applied_version(connection, networks, in_flight, proxy) => result,
+        result = report_applied_version(connection, networks, proxy) => result,
         result = receive_messages(config, messages) => result,
         result = heartbeats => result,
         result = receive_assignments(config, client.clone(), &session_id) => result,

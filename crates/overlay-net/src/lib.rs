@@ -59,9 +59,7 @@ mod uplink;
 
 pub use self::kernel::ping::{find_unreachable, find_unreachable_from};
 pub use self::kernel::snmp::forwarded_packets;
-pub use self::netfilter::conntrack::InFlightFlow;
 pub use self::network::underlay::encapsulation;
-pub use self::rules::sandbox::SilentPorts;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::NetError;
 pub use firewall::FirewallBlock;

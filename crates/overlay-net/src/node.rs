@@ -75,7 +75,7 @@ use crate::error::{NetError, Result};
 use crate::firewall::HostFirewall;
 use crate::kernel::netns::NetNs;
 use crate::naming;
-use crate::netfilter::conntrack::{ConntrackTable, InFlightFlow};
+use crate::netfilter::conntrack::ConntrackTable;
 use crate::netfilter::nftables::Nftables;
 use crate::netlink::link::Link;
 use crate::netlink::watch::Watch;
@@ -358,17 +358,6 @@ impl NodeNet {
     /// Returns the IDs of the networks on this node.
     pub async fn network_ids(&self) -> Vec<String> {
         self.inner.state.lock().await.networks.keys().cloned().collect()
-    }
-
-    /// Lists the TCP connections through this node that have packets on the way to their server. A
-    /// network without a namespace on this node has none.
-    pub async fn in_flight_flows(&self, network_id: &str) -> Result<Vec<InFlightFlow>> {
-        let state = self.inner.state.lock().await;
-        let Some(network) = state.networks.get(network_id) else { return Ok(Vec::new()) };
-        let conntrack = network.conntrack.clone();
-        drop(state);
-
-        conntrack.list_in_flight().await
     }
 
     /// Opens the namespace of a network, if it exists. Does not wait for changes that are being

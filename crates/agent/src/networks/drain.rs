@@ -1,13 +1,11 @@
 //! Removes a task from load balancing before it is stopped, so that no node routes new connections
-//! to it. Each node reports the assignment version that it has applied, and the tasks to which it
-//! still has packets in flight or HTTP requests. The managers combine these reports for the task's
+//! to it. Each node reports the assignment version that it has applied, and the tasks to which its
+//! HTTP proxy still has requests. The managers combine these reports for the task's
 //! node. The wait is bounded so that the task is always stopped.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::id::Id;
 use swarm_api::{Task, duration};
 use swarm_http_proxy::supervisor::Report;
 use swarm_rpc::dispatcher_client::DispatcherClient;
@@ -17,7 +15,6 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::assignment::Assignments;
-use crate::networks::in_flight::InFlight;
 use crate::session_state::{Connection, SessionState, next_connection};
 
 /// Time that a leader has to confirm a task's removal. Most delays are shorter, because unreachable
@@ -73,14 +70,6 @@ pub enum DrainError {
     RequestsInProgress { waited: Duration },
 }
 
-/// The outcome of removing a task from load balancing.
-#[derive(Debug)]
-pub struct Drain {
-    pub result: Result<(), DrainError>,
-    /// Whether a node may still select the task, because it is down or has not confirmed in time.
-    pub has_outdated_nodes: bool,
-}
-
 /// Waits for tasks to be removed from load balancing. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DrainWaiter {
@@ -94,24 +83,26 @@ impl DrainWaiter {
     }
 
     /// Waits until no node routes new connections to the task, for at most [`DRAIN_TIMEOUT`] in one
-    /// session and `limit` in total. Then waits for the requests that are in flight or that HTTP
+    /// session and `limit` in total. Then waits for the requests that HTTP
     /// proxies have in progress, for at most `grace_period`.
-    pub async fn wait(&self, task: &Task, limit: Duration, grace_period: Duration) -> Drain {
+    pub async fn wait(
+        &self,
+        task: &Task,
+        limit: Duration,
+        grace_period: Duration,
+    ) -> Result<(), DrainError> {
         let response = tokio::select! {
             response = timeout(limit, self.wait_for_managers(task)) => response.ok(),
             () = self.session_timeout() => None,
         };
-        let Some(response) = response else {
-            return Drain { result: Err(DrainError::Unconfirmed), has_outdated_nodes: true };
-        };
+        let response = response.ok_or(DrainError::Unconfirmed)?;
 
-        let mut result = Ok(());
         if response.has_requests
             && timeout(grace_period, self.wait_for_requests(task)).await.is_err()
         {
-            result = Err(DrainError::RequestsInProgress { waited: grace_period });
+            return Err(DrainError::RequestsInProgress { waited: grace_period });
         }
-        Drain { result, has_outdated_nodes: response.has_outdated_nodes }
+        Ok(())
     }
 
     /// Returns once a single session has stayed open for [`DRAIN_TIMEOUT`]. Time without a leader
@@ -174,17 +165,13 @@ async fn await_drained(
 pub async fn report_applied_version(
     connection: Connection,
     mut networks: watch::Receiver<AppliedVersion>,
-    mut in_flight: watch::Receiver<InFlight>,
     mut proxy: watch::Receiver<ProxyState>,
 ) -> Result<Infallible, Status> {
     let mut client = DispatcherClient::new(connection.channel);
     let mut reported = None;
     loop {
-        // `Networks` adds removed backends to `in_flight` before it publishes the version, so read
-        // the version first. Otherwise a new version could be reported without its draining tasks.
         let applied = networks.borrow_and_update().clone();
-        let request =
-            applied_request(&applied, &in_flight.borrow_and_update(), &proxy.borrow_and_update());
+        let request = applied_request(&applied, &proxy.borrow_and_update());
 
         // Versions are only valid within their session.
         if let Some(request) = request
@@ -197,7 +184,6 @@ pub async fn report_applied_version(
 
         tokio::select! {
             Ok(()) = networks.changed() => {}
-            Ok(()) = in_flight.changed() => {}
             Ok(()) = proxy.changed() => {}
             // The agent is shutting down and will drop this future.
             else => std::future::pending::<()>().await,
@@ -208,19 +194,16 @@ pub async fn report_applied_version(
 /// Returns `None` until the networks and the proxy have applied versions of the same session.
 fn applied_request(
     networks: &AppliedVersion,
-    in_flight: &InFlight,
     proxy: &ProxyState,
 ) -> Option<NetworksAppliedRequest> {
     if networks.session_id != proxy.applied.session_id {
         return None;
     }
 
-    let mut draining: BTreeSet<&Id<Task>> = in_flight.task_ids().collect();
-    draining.extend(proxy.report.draining_tasks.iter().map(|id| Id::new(id)));
     Some(NetworksAppliedRequest {
         session_id: networks.session_id.clone()?,
         version: networks.version.min(proxy.applied.version),
-        draining_task_ids: draining.into_iter().map(String::from).collect(),
+        draining_task_ids: proxy.report.draining_tasks.iter().cloned().collect(),
     })
 }
 
@@ -231,13 +214,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_are_outdated_without_a_confirmation() {
+    async fn removal_is_unconfirmed_without_a_leader() {
         let session = watch::Sender::new(SessionState::default());
         let waiter = DrainWaiter::new(session.subscribe());
 
         let drain = waiter.wait(&Task::default(), DRAIN_TIMEOUT, Duration::ZERO).await;
-        assert_eq!(drain.result, Err(DrainError::Unconfirmed));
-        assert!(drain.has_outdated_nodes);
+        assert_eq!(drain, Err(DrainError::Unconfirmed));
     }
 
     #[tokio::test(start_paused = true)]
@@ -256,7 +238,7 @@ mod tests {
         timeout(DRAIN_TIMEOUT / 2, &mut wait).await.unwrap_err();
 
         let drain = timeout(DRAIN_TIMEOUT, wait).await.unwrap();
-        assert_eq!(drain.result, Err(DrainError::Unconfirmed));
+        assert_eq!(drain, Err(DrainError::Unconfirmed));
     }
 
     #[test]
@@ -277,7 +259,7 @@ mod tests {
             |session: &str, version| AppliedVersion { session_id: Some(session.into()), version };
         let reported = |networks, applied| {
             let proxy = ProxyState { applied, ..ProxyState::default() };
-            applied_request(&networks, &InFlight::default(), &proxy).map(|request| request.version)
+            applied_request(&networks, &proxy).map(|request| request.version)
         };
         assert_eq!(reported(at("a", 3), at("a", 2)), Some(2));
         assert_eq!(reported(at("a", 1), at("a", 2)), Some(1));

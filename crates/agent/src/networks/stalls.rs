@@ -11,8 +11,6 @@ use std::time::Duration;
 
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
-use super::connections::counter;
-
 /// Time for which a client must have waited.
 const STALL_TIME: Duration = Duration::from_secs(15);
 /// Number of waiting clients that make a hang, unless one has not even been accepted.
@@ -164,6 +162,16 @@ fn is_waiting(socket: &TcpSocket) -> bool {
         TcpState::CloseWait => is_in_accept_queue(socket) || activity.has_received,
         _ => false,
     }
+}
+
+/// Returns a counter from the lines of `/proc/net/snmp` or `/proc/net/netstat` that have `prefix`.
+fn counter(table: &str, prefix: &str, name: &str) -> Option<u64> {
+    let mut lines = table.lines().filter_map(|line| line.strip_prefix(prefix));
+    let names = lines.next()?;
+    let values = lines.next()?;
+
+    let position = names.split(' ').position(|other| other == name)?;
+    values.split(' ').nth(position)?.parse().ok()
 }
 
 #[cfg(test)]

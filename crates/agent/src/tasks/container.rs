@@ -50,7 +50,7 @@ use tokio::sync::watch;
 use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
 use crate::images::fetch::Fetcher;
-use crate::networks::connections::ConnectionMonitor;
+use crate::networks::connections::wait_until_acked;
 use crate::networks::drain::{DrainError, DrainWaiter};
 use crate::networks::interface::interfaces;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
@@ -335,7 +335,7 @@ impl Controller for ContainerController {
             self.drain_and_stop(&container).await?;
             // Removing the sandbox would discard data that the container has sent but that its
             // clients have not acknowledged yet.
-            self.connections().wait_until_acked().await;
+            wait_until_acked(&self.node.networks, self.task.id()).await;
             Ok(())
         })
     }
@@ -473,10 +473,6 @@ impl ContainerController {
             self.find_container().map(|container| container.health_failure).unwrap_or_default();
         let separator = if failure.is_empty() { "" } else { ": " };
         format!("dockerexec: unhealthy container{separator}{failure}")
-    }
-
-    fn connections(&self) -> ConnectionMonitor<'_> {
-        ConnectionMonitor::new(&self.node.networks, self.task.id())
     }
 
     /// Stops the container with its configured hooks, signal and grace period.

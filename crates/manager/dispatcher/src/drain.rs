@@ -20,16 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// the call.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
-/// The traffic of one node to a task that is being stopped.
-#[derive(PartialEq)]
-enum NodeDrain {
-    Idle,
-    /// The node opens no new connections, but may have requests in flight or in its HTTP proxy.
-    HasRequests,
-    /// The node is down, and may still select the task.
-    Outdated,
-}
-
 /// Waits until every node on the task's networks has applied the current state of its service. Also
 /// waits for nodes without a session until they are marked down, because their forwarding tables
 /// remain active while the daemon restarts or searches for a new leader.
@@ -62,31 +52,25 @@ pub(super) async fn wait_drained(
     let scope = Scope { services, ..Scope::default() };
     let task_id = Id::new(&request.task_id);
     let drains = affected.map(|node| drain_node(shared, node.id(), &scope, task_id));
-    let drains = join_all(drains).await;
-
-    AwaitDrainedResponse {
-        has_requests: drains.contains(&NodeDrain::HasRequests),
-        has_outdated_nodes: drains.contains(&NodeDrain::Outdated),
-    }
+    AwaitDrainedResponse { has_requests: join_all(drains).await.contains(&true) }
 }
 
-/// Waits until the node has applied `scope`, and briefly for its requests to the task.
+/// Waits until the node has applied `scope`, and briefly for its requests to the task. Returns whether
+/// its HTTP proxy may still have such requests.
 async fn drain_node(
     shared: &Shared,
     node_id: &Id<Node>,
     scope: &Scope,
     task_id: &Id<Task>,
-) -> NodeDrain {
+) -> bool {
     if !wait_applied(shared, node_id, scope).await {
-        return NodeDrain::Outdated;
+        return false;
     }
 
     // The node's list of draining tasks is lost with its session, so requests may remain.
-    let Some(session) = shared.sessions.get(node_id) else { return NodeDrain::HasRequests };
-    match timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await {
-        Ok(true) => NodeDrain::Idle,
-        Ok(false) | Err(_) => NodeDrain::HasRequests,
-    }
+    let Some(session) = shared.sessions.get(node_id) else { return true };
+    let is_idle = timeout(REQUEST_WAIT, session.wait_task_idle(task_id)).await.unwrap_or(false);
+    !is_idle
 }
 
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied

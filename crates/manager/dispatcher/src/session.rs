@@ -39,7 +39,7 @@ pub(super) struct Session {
     pending: Mutex<Pending>,
     /// Number of changes that the node has applied.
     settled: watch::Sender<u64>,
-    /// IDs of the former backends to which the node has packets in flight or HTTP requests.
+    /// IDs of the former backends to which the node has HTTP requests.
     draining_tasks: watch::Sender<BTreeSet<IdBuf<Task>>>,
     deadline: Mutex<Instant>,
     /// The deadline before a disconnection extended it, if a heartbeat was already late by then.
@@ -213,7 +213,7 @@ impl Session {
         }
     }
 
-    /// Records the former backends to which the node has packets in flight or HTTP requests.
+    /// Records the former backends to which the node has HTTP requests.
     pub(super) fn record_draining(&self, task_ids: Vec<String>) {
         let valid = task_ids.into_iter().filter(|id| id.len() <= MAX_TASK_ID_LEN);
         self.draining_tasks.send_replace(valid.take(MAX_DRAINING_TASKS).map(IdBuf::new).collect());

@@ -6,7 +6,7 @@
 //! virtual IP, its source is the selected backend.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
@@ -87,8 +87,6 @@ pub(crate) struct Flow {
     pub client: IpAddr,
     /// Whether the server has sent any packet.
     pub is_answered: bool,
-    /// Whether the flow is an [`InFlightFlow`].
-    is_in_flight: bool,
     /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client
     /// can reuse its port between the dump and the deletion. The new flow then has the same
     /// original tuple, but its reply tuple names another backend.
@@ -106,14 +104,6 @@ impl Flow {
     }
 }
 
-/// A TCP connection that is in its handshake, or whose server has not acknowledged all data of the
-/// client. The addresses are those after NAT, and IPv6 addresses are reduced to their IPv4 part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct InFlightFlow {
-    pub client: SocketAddrV4,
-    pub server: SocketAddrV4,
-}
-
 /// Handle to the conntrack table of one namespace. The socket is kept open because closing it after
 /// a rule deletion blocks for about 20 ms, until no CPU uses the deleted rules.
 #[derive(Clone, Debug)]
@@ -122,19 +112,6 @@ pub(crate) struct ConntrackTable(Arc<Mutex<Socket>>);
 impl ConntrackTable {
     pub async fn open(ns: &NetNs) -> Result<Self> {
         Ok(Self(Arc::new(Mutex::new(Socket::open_netfilter(ns).await?))))
-    }
-
-    /// Lists the IPv4 and IPv6 flows that have packets on the way to their server.
-    pub async fn list_in_flight(&self) -> Result<Vec<InFlightFlow>> {
-        let socket = Arc::clone(&self.0);
-        let task = move || list_matching(&socket.lock(), ANY_FAMILY, |flow| flow.is_in_flight);
-        let flows = spawn_blocking(task).await?.context(|| "list conntrack entries".to_owned())?;
-
-        let in_flight = flows.into_iter().map(|(_, Flow { reply, .. })| InFlightFlow {
-            client: SocketAddrV4::new(reply.destination, reply.destination_port),
-            server: SocketAddrV4::new(reply.source, reply.source_port),
-        });
-        Ok(in_flight.collect())
     }
 
     /// Deletes the IPv4 flows matching `is_stale` and returns the number deleted.
@@ -248,7 +225,6 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let mut encoded_reply = Vec::new();
     let mut id = Vec::new();
     let mut status = None;
-    let mut is_in_flight = false;
 
     for (kind, value) in attributes(bytes) {
         match kind {
@@ -258,7 +234,6 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
                 encoded_reply = value.to_vec();
             }
             CTA_STATUS => status = value.try_into().ok().map(u32::from_be_bytes),
-            CTA_PROTOINFO => is_in_flight = parse_in_flight(value).unwrap_or(false),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }
@@ -266,23 +241,7 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
 
     let is_answered = status? & IPS_SEEN_REPLY != 0;
     let (client, original) = (original?.source, original?.to_ipv4());
-    Some(Flow { original, reply: reply?, client, is_answered, is_in_flight, encoded_reply, id })
-}
-
-/// Returns whether a `CTA_PROTOINFO` attribute describes an [`InFlightFlow`], or `None` if the
-/// protocol is not TCP.
-fn parse_in_flight(protocol_info: &[u8]) -> Option<bool> {
-    let tcp = find_attribute(protocol_info, CTA_PROTOINFO_TCP)?;
-    let state = *find_attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.first()?;
-    let client_flags = *find_attribute(tcp, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL)?.first()?;
-
-    Some(match state {
-        TCP_CONNTRACK_SYN_SENT | TCP_CONNTRACK_SYN_RECV => true,
-        TCP_CONNTRACK_ESTABLISHED | TCP_CONNTRACK_FIN_WAIT => {
-            client_flags & IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED != 0
-        }
-        _ => false,
-    })
+    Some(Flow { original, reply: reply?, client, is_answered, encoded_reply, id })
 }
 
 fn parse_tuple(bytes: &[u8]) -> Option<Tuple<IpAddr>> {

@@ -154,7 +154,6 @@ pub const IPCTNL_MSG_CT_GET_STATS: c_int = 5;
 pub const CTA_TUPLE_ORIG: u16 = 1;
 pub const CTA_TUPLE_REPLY: u16 = 2;
 pub const CTA_STATUS: u16 = 3;
-pub const CTA_PROTOINFO: u16 = 4;
 pub const CTA_ID: u16 = 12;
 pub const CTA_TUPLE_IP: u16 = 1;
 pub const CTA_TUPLE_PROTO: u16 = 2;
@@ -165,9 +164,6 @@ pub const CTA_IP_V6_DST: u16 = 4;
 pub const CTA_PROTO_NUM: u16 = 1;
 pub const CTA_PROTO_SRC_PORT: u16 = 2;
 pub const CTA_PROTO_DST_PORT: u16 = 3;
-pub const CTA_PROTOINFO_TCP: u16 = 1;
-pub const CTA_PROTOINFO_TCP_STATE: u16 = 1;
-pub const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL: u16 = 4;
 pub const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 pub const CTA_TIMEOUT_TCP_ESTABLISHED: u16 = 3;
 pub const IP_CT_DIR_ORIGINAL: u8 = 0;
@@ -181,10 +177,3 @@ pub const NF_CT_STATE_NEW: u32 = 1 << 3;
 pub const IPS_SEEN_REPLY: u32 = 1 << 1;
 /// [`libc::NFT_CT_STATUS`] bit that is set for connections with destination NAT.
 pub const IPS_DST_NAT: u32 = 1 << 5;
-
-// TCP connection tracking: linux/netfilter/nf_conntrack_tcp.h.
-pub const TCP_CONNTRACK_SYN_SENT: u8 = 1;
-pub const TCP_CONNTRACK_SYN_RECV: u8 = 2;
-pub const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
-pub const TCP_CONNTRACK_FIN_WAIT: u8 = 4;
-pub const IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED: u8 = 0x10;

@@ -99,7 +99,7 @@ async fn drain_skips_down_and_unrelated_nodes() {
         sleep_secs(1.0).await;
     };
     tokio::select! {
-        drained = leader.await_drained(&a, "ingress") => assert!(drained.unwrap().has_outdated_nodes),
+        drained = leader.await_drained(&a, "ingress") => assert!(!drained.unwrap().has_requests),
         () = heartbeat_loop(None) => {}
     }
     // After reconnecting, the node must apply the change.
@@ -135,7 +135,7 @@ async fn drain_waits_for_sessionless_node_until_down() {
         leader.ack_networks_applied(&b, latest_version(&mut stream_b).await).await;
     };
     let (drained, ()) = tokio::join!(leader.await_drained(&a, "ingress"), connecting);
-    assert!(!drained.unwrap().has_outdated_nodes);
+    assert!(!drained.unwrap().has_requests);
     assert!(start.elapsed() >= Duration::from_secs(2), "{:?}", start.elapsed());
     world.set_node_state("b", NodeState::NodeDown);
     let leader = start_dispatcher(&world.store);

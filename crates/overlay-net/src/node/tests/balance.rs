@@ -138,8 +138,10 @@ async fn retransmitted_syn_leaves_a_silent_backend() {
     cluster.apply(1, &endpoints, |_| {}).await;
     let client = cluster.create_container(0, 1, 10, vec![]).await;
 
-    let _silent = cluster.create_container(1, 1, 11, vec![]).await;
-    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::All).await.unwrap();
+    let silent = cluster.create_container(1, 1, 11, vec![]).await;
+    run_command(&silent, "nft add table ip loss").await;
+    let chain = "nft add chain ip loss input { type filter hook input priority 0 ; policy drop ; }";
+    run_command(&silent, chain).await;
     serve_echo(&cluster.create_container(1, 1, 12, vec![]).await, 80).await;
 
     // A service with an idle timeout has its own set of conntrack timeouts.

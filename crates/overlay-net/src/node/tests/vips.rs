@@ -1,11 +1,11 @@
 //! Tests for container-to-container traffic, both direct and through virtual IPs.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::harness::*;
 
@@ -86,42 +86,6 @@ async fn vip_without_backends_rejects_immediately() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn connection_to_an_outdated_backend_waits_for_the_next_table() {
-    let cluster = TestCluster::new(2).await;
-    let endpoints = [(0, 10), (1, 11), (1, 12), (1, 13)];
-    cluster.apply(1, &endpoints, |table| table.vips = vec![vip(1, 5, &[11, 12])]).await;
-    let client = cluster.create_container(0, 1, 10, vec![]).await;
-    let current = cluster.create_container(1, 1, 13, vec![]).await;
-    serve_echo(&current, 80).await;
-
-    // The server of the first backend has exited, and the second has already been removed.
-    let _stopping = cluster.create_container(1, 1, 11, vec![]).await;
-    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::Closed).await.unwrap();
-
-    let to = (address(1, 5), 80).into();
-    let connect = || client.run(move || TcpStream::connect_timeout(&to, Duration::from_secs(60)));
-    let catch_up = async {
-        let net = &cluster.hosts[0].net;
-        let mut tick = tokio::time::interval(Duration::from_millis(20));
-        while net.in_flight_flows("net1").await.unwrap().len() < 2 {
-            tick.tick().await;
-        }
-
-        let mut table = cluster.table(1, 0, &[(1, 13)]);
-        table.vips = vec![vip(1, 5, &[13])];
-        net.apply(table).await.unwrap();
-    };
-
-    let catch_up = tokio::time::timeout(Duration::from_secs(30), catch_up);
-    let (first, second, caught_up) = tokio::join!(connect(), connect(), catch_up);
-    for stream in [first, second] {
-        echo_byte(&mut stream.unwrap().unwrap()).unwrap();
-    }
-    caught_up.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
 async fn draining_keeps_flows_and_removal_moves_them() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (1, 11), (1, 12)];
@@ -155,46 +119,6 @@ async fn draining_keeps_flows_and_removal_moves_them() {
     assert_eq!(udp_round_trip(&socket).unwrap(), "12 10.0.1.10");
     let reset = echo_byte(&mut stream).unwrap_err();
     assert_eq!(reset.kind(), ErrorKind::ConnectionReset, "{reset}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
-async fn flows_are_in_flight_until_the_backend_acknowledges_them() {
-    let cluster = TestCluster::new(2).await;
-    cluster.apply(1, &[(0, 10), (1, 11)], |table| table.vips = vec![vip(1, 5, &[11])]).await;
-    let client = cluster.create_container(0, 1, 10, vec![]).await;
-    let server = cluster.create_container(1, 1, 11, vec![]).await;
-    serve_echo(&server, 80).await;
-    let wait_for_flows = async |count: usize| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let flows = cluster.hosts[0].net.in_flight_flows("net1").await.unwrap();
-            assert!(flows.iter().all(|flow| *flow.server.ip() == address(1, 11)), "{flows:?}");
-            if flows.len() == count {
-                break;
-            }
-            assert!(Instant::now() < deadline, "expected {count} flows: {flows:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-
-    let connect = || TcpStream::connect((address(1, 5), 80)).unwrap();
-    let mut stream = client.run(connect).await.unwrap();
-    echo_byte(&mut stream).unwrap();
-    wait_for_flows(0).await;
-
-    // Lose a request on the open connection, and the SYN of another.
-    run_command(&server, "nft add table ip loss").await;
-    let chain = "nft add chain ip loss input { type filter hook input priority 0 ; policy drop ; }";
-    run_command(&server, chain).await;
-    stream.write_all(b"x").unwrap();
-    let recover = async {
-        wait_for_flows(2).await;
-        run_command(&server, "nft delete table ip loss").await;
-    };
-    let (second, ()) = tokio::join!(client.run(connect), recover);
-    let _second = second.unwrap();
-    wait_for_flows(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
