@@ -168,7 +168,8 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
 }
 
 /// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one
-/// of its tasks.
+/// of its tasks. A node that is down keeps its task, but does not count, because the orchestrator
+/// neither starts nor updates anything there.
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let occupied: BTreeSet<&str> = view
@@ -177,7 +178,7 @@ fn global_node_count(view: &View, service: &Service) -> u64 {
         .map(|task| task.node_id.as_str())
         .collect();
 
-    let nodes = view.all::<Node>().filter(|node| {
+    let nodes = view.all::<Node>().filter(|node| !node.is_down()).filter(|node| {
         occupied.contains(node.id.as_str()) || swarm_orchestrator::should_have_task(node, spec)
     });
     nodes.count() as u64

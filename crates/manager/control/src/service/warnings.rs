@@ -5,6 +5,7 @@ use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
 use swarm_api::time::{to_std, to_std_or};
 use swarm_api::*;
+use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 use swarm_spec::runnable;
 
@@ -20,6 +21,7 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
     if let Err(error) = runnable::check(task, ports) {
         warnings.push(format!("{error}: tasks will be rejected"));
     }
+    warnings.extend(down_nodes(view, service));
     for preference in &placement.preferences {
         warnings.extend(ineffective_spread(view, &preference.spread));
     }
@@ -79,6 +81,26 @@ pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
          start-first",
         new.name()
     ))
+}
+
+/// Names the nodes that a deployment of a global service skips because they are down.
+pub fn down_nodes(view: &View, service: &Service) -> Option<String> {
+    let spec = service.task_spec().filter(|_| service.is_global() && !service.is_job())?;
+
+    let mut names: Vec<&str> = Vec::new();
+    for node in view.all::<Node>().filter(|node| node.is_down()) {
+        if node.availability() != NodeAvailability::Drain && meets_constraints(node, spec) {
+            names.push(node.hostname());
+        }
+    }
+    names.sort_unstable();
+
+    let list = names.join(", ");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("node {list} is down, and gets this version when it returns")),
+        _ => Some(format!("nodes {list} are down, and get this version when they return")),
+    }
 }
 
 /// Warns about the violations of the trust policy that did not prevent the change.

@@ -29,7 +29,7 @@ use swarm_raft_store::{Change, Store, StoreError, View};
 use super::{manifest, revision, sync_status};
 use crate::status::crash_loop;
 use crate::status::outcome::{
-    deployed_at, may_defer_tasks, of_rolled_back, of_service, port_warning,
+    deployed_at, may_defer_tasks, of_rolled_back, of_service, success_warning,
 };
 
 /// Time after its success in which crashes or failed requests still make a revision fail. The
@@ -145,10 +145,10 @@ fn late_outcome(
     manifest: &StackManifest,
     now: UnixTime,
 ) -> Option<DeployOutcome> {
-    let mut has_closed_port = false;
+    let mut has_warning = false;
     for declared in &manifest.services {
         let Some(service) = view.by_name::<Service>(declared.name()) else { continue };
-        has_closed_port |= port_warning(view, service).is_some();
+        has_warning |= success_warning(view, service).is_some();
 
         // During the probation, only crashes and failed requests revoke a success.
         if is_on_probation(latest, now) && has_failed_late(view, service, now) {
@@ -165,8 +165,8 @@ fn late_outcome(
     let succeeded =
         DeployOutcome { finished_at, verified, ..DeployOutcome::new(DeployResult::Succeeded) };
     if latest.result() == DeployResult::Succeeded {
-        // The warning about a closed port ends when a slow application has opened it.
-        return (!latest.reason().is_empty() && !has_closed_port).then_some(succeeded);
+        // The warning ends when a slow application has opened its port, or a node has returned.
+        return (!latest.reason().is_empty() && !has_warning).then_some(succeeded);
     }
 
     // The stored result is `Scheduled`, so only the services that may run later remain to be judged.

@@ -11,6 +11,7 @@ use swarm_api::{
 use swarm_raft_store::View;
 
 use super::{crash_loop, service_status};
+use crate::service::warnings::down_nodes;
 use crate::stack::outcome::has_version_worked;
 
 /// Returns the outcome of the spec that the service has now. After an automatic rollback, that is
@@ -68,7 +69,7 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
     let finished_at = monitored_until(view, service);
     if has_converged && finished_at.is_none_or(|time| time <= now) {
         let finished_at = finished_at.map(Into::into);
-        let reason = port_warning(view, service).unwrap_or_default();
+        let reason = success_warning(view, service).unwrap_or_default();
         let tasks: Vec<&Task> = view.tasks_by_service(service.id()).collect();
         return DeployOutcome {
             finished_at,
@@ -121,9 +122,14 @@ pub fn deployed_at(service: &Service) -> Option<UnixTime> {
     replaced_at.or_else(|| service.meta?.created_at).map(UnixTime::from)
 }
 
+/// Returns the warning that the history shows with a deployment that has succeeded.
+pub fn success_warning(view: &View, service: &Service) -> Option<String> {
+    port_warning(view, service).or_else(|| down_nodes(view, service))
+}
+
 /// Returns a warning about a closed port, which does not fail a deployment. As in Docker, a service
 /// may publish a port that it does not use.
-pub fn port_warning(view: &View, service: &Service) -> Option<String> {
+fn port_warning(view: &View, service: &Service) -> Option<String> {
     let tasks: Vec<&Task> = view.tasks_by_service(service.id()).collect();
     service.port_warning(&tasks)
 }

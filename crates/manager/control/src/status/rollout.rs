@@ -3,7 +3,7 @@
 
 use swarm_api::rollout_status::State;
 use swarm_api::{
-    FailureAction, JobRun, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
+    FailureAction, JobRun, Node, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
     ServiceCounts, Task, TaskState, UpdateState, slot,
 };
 use swarm_orchestrator::should_restart;
@@ -21,10 +21,13 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         };
     }
 
-    // Canary tasks replace nothing until they are promoted.
+    // Canary tasks replace nothing until they are promoted. The total of a global service leaves
+    // out the nodes that are down, so their tasks must not stand in for those of other nodes.
+    let is_skipped =
+        |task: &Task| service.is_global() && view.node_of(task).is_some_and(Node::is_down);
     let tasks = view
         .tasks_by_service(service.id())
-        .filter(|task| service.is_current_task(task) && !task.canary);
+        .filter(|task| service.is_current_task(task) && !task.canary && !is_skipped(task));
     let slots = slot::group(tasks);
     let restart = service.restart_policy();
 

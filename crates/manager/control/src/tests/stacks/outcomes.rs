@@ -205,6 +205,35 @@ fn release_without_an_eligible_node_is_no_success_and_no_rollback_target() {
 }
 
 #[test]
+fn global_release_skips_a_node_that_is_down_and_names_it() {
+    let global = |image: &str| {
+        shop_with(|stack| {
+            container(web(stack)).image = image.into();
+            web(stack).mode = Some(service_spec::Mode::Global(GlobalMode::default()));
+        })
+    };
+
+    run(async {
+        let mut shop = Shop::new();
+        shop.world.add_node("n2");
+        deploy(&shop.context, global("app:1")).await.unwrap();
+        shop.advance(60).await;
+        shop.world.set_node_state("n2", NodeState::NodeDown);
+
+        for image in ["app:2", "app:3"] {
+            let warnings = deploy(&shop.context, global(image)).await.unwrap().warnings;
+            assert!(warnings.concat().contains("n2 is down"), "{warnings:?}");
+            shop.advance(60).await;
+        }
+        assert_eq!(shop.results().await, ["succeeded"; 3]);
+        assert_eq!(shop.codes(), [""; 0]);
+
+        let outcome = get(&shop.context).await.revisions.pop().unwrap().outcome.unwrap();
+        assert!(outcome.reason.contains("n2 is down"), "{outcome:?}");
+    });
+}
+
+#[test]
 fn last_success_is_retained() {
     run(async {
         let mut shop = Shop::new();
