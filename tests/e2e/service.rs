@@ -272,7 +272,7 @@ fn exited_task_follows_restart_policy(cluster: &Cluster) {
         cluster.shell("m1", &line).ok();
     };
     create("done", "--restart-condition on-failure --restart-delay 10ms", "true");
-    create("crash", "--restart-condition any --restart-delay 10ms", "sh -c 'exit 7'");
+    create("crash", "--restart-condition any --restart-delay 500ms", "sh -c 'exit 7'");
     eventually("the crash service has restarted twice", || {
         let tasks = cluster.tasks("m1", "crash");
         let failed = tasks.iter().filter(|t| t.error == "task: non-zero exit (7)").count();

@@ -365,7 +365,7 @@ fn deploy_reports_why_stack_did_not_converge() {
                not satisfied on 1 node)";
     assert!(failed.stderr.contains(expected), "{failed:?}");
     let crash = "services:\n  a:\n    image: busybox\n    command: sh -c 'exit 9'\n    deploy: \
-                 {restart_policy: {delay: 10ms}}\n";
+                 {restart_policy: {delay: 500ms}}\n";
     files.write("compose.yaml", crash);
     let failed = files.deploy(&cluster, "");
     assert_eq!(failed.code, Some(1), "{failed:?}");

@@ -148,7 +148,7 @@ fn invalid_image_or_command_keeps_old_task_running(cluster: &Cluster) {
 }
 
 fn create_fails_when_service_cannot_converge(cluster: &Cluster) {
-    let failing = "swarmctl service create --name bad --restart-delay 10ms busybox false";
+    let failing = "swarmctl service create --name bad --restart-delay 500ms busybox false";
     let failed = cluster.shell("m1", failing);
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("non-zero exit (1) (3 times"), "{failed:?}");
@@ -157,7 +157,7 @@ fn create_fails_when_service_cannot_converge(cluster: &Cluster) {
     let failed = cluster.shell("m1", pending);
     assert_eq!(failed.code, Some(1), "{failed:?}");
     assert!(failed.stderr.contains("failed to converge within 1s"), "{failed:?}");
-    let global = "swarmctl service create --name agent --mode global --restart-delay 10ms \
+    let global = "swarmctl service create --name agent --mode global --restart-delay 500ms \
         --mount type=bind,source=/no/such,target=/x busybox sleep 1000";
     let failed = cluster.shell("m1", global);
     assert_eq!(failed.code, Some(1), "{failed:?}");

@@ -9,7 +9,7 @@ use crate::generated::{
 };
 use crate::time::to_proto;
 
-/// Delay before a terminated task is replaced.
+/// Delay before a terminated task is first replaced, if its policy sets none. It is never stored.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Time for which a new task is monitored before the update continues.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
@@ -110,8 +110,8 @@ impl TaskSpec {
 }
 
 fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
+    // The delay stays unset, because the default backs off and an explicit delay of 5 s does not.
     let restart = task.restart.get_or_insert_default();
-    restart.delay.get_or_insert_with(|| to_proto(RESTART_DELAY));
     restart.window.get_or_insert_default();
 
     // A job task that succeeded must not be restarted.

@@ -24,21 +24,29 @@ pub fn without_digest(image: &str) -> String {
 
 /// Like [`Task::pending_reason`], but describes a restart delay relative to `now`.
 pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
+    let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
+    let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
+    let remaining = u64::try_from(remaining).ok().filter(|nanos| *nanos > 0);
+    let delay = remaining.map(|nanos| human_duration(Duration::from_nanos(nanos)).to_lowercase());
+
+    // A task is prepared during its delay. If that fails, as when its image is missing, the task
+    // gets no replacement until the delay has passed.
+    if let Some(delay) = &delay
+        && task.should_run()
+        && task.has_failed()
+    {
+        return format!("retry in {delay}: {}", task.status_reason());
+    }
+
     let is_held = task.desired_state() == TaskState::Ready && task.state() < TaskState::Running;
     if !is_held || !task.status_reason().is_empty() {
         return task.pending_reason();
     }
 
-    let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
-    let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
-    let Ok(remaining @ 1..) = u64::try_from(remaining) else {
-        return "waiting for the previous task to stop".to_owned();
-    };
-
-    let delay = human_duration(Duration::from_nanos(remaining)).to_lowercase();
-    match task.consecutive_failures {
-        0 | 1 => format!("starts in {delay}"),
-        count => format!("starts in {delay}, after {count} consecutive failures"),
+    match (delay, task.consecutive_failures) {
+        (None, _) => "waiting for the previous task to stop".to_owned(),
+        (Some(delay), 0 | 1) => format!("starts in {delay}"),
+        (Some(delay), count) => format!("starts in {delay}, after {count} consecutive failures"),
     }
 }
 
@@ -162,6 +170,9 @@ mod tests {
         assert_eq!(waiting_reason(&waiting, now), "waiting for the previous task to stop");
         waiting.start_after = Some(Timestamp { seconds: 408, nanos: 0 });
         assert_eq!(waiting_reason(&waiting, now), "starts in 8 seconds");
+        let rejected = task(TaskState::Rejected, "no such image");
+        let rejected = Task { start_after: waiting.start_after, ..rejected };
+        assert_eq!(waiting_reason(&rejected, now), "retry in 8 seconds: no such image");
         let preparing = |message| task(TaskState::Preparing, message);
         assert_eq!(waiting_reason(&preparing("preparing"), now), "");
         assert_eq!(

@@ -8,7 +8,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use swarm_api::{Filters, Service, ServiceCounts, ServiceSpec};
+use swarm_api::time::to_proto;
+use swarm_api::{Filters, Service, ServiceCounts, ServiceSpec, defaults};
 use swarm_client::call;
 use swarm_docker_types::attachment::Networks;
 use swarm_docker_types::service::{self as json, ServiceResponse, service as to_json, status};
@@ -139,6 +140,14 @@ fn omit_spec_defaults(service: &mut Service) {
     }
 }
 
+/// Inserts the only default that a stored spec lacks.
+fn insert_restart_delay(service: &mut Service) {
+    let task = service.spec.as_mut().and_then(|spec| spec.task.as_mut());
+    if let Some(restart) = task.and_then(|task| task.restart.as_mut()) {
+        restart.delay.get_or_insert_with(|| to_proto(defaults::RESTART_DELAY));
+    }
+}
+
 /// Fetches a service by name or ID, redacted if the caller is restricted.
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
@@ -156,7 +165,9 @@ pub async fn inspect(
     query: Query,
 ) -> Result<Json<json::Service>> {
     let (mut service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
-    if !query.flag("insertDefaults") {
+    if query.flag("insertDefaults") {
+        insert_restart_delay(&mut service);
+    } else {
         omit_spec_defaults(&mut service);
     }
     Ok(Json(to_json(&service, &networks)))

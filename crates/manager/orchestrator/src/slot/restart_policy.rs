@@ -1,27 +1,19 @@
-//! Restart policy evaluation: whether and when a terminated task is replaced. Repeated failures
-//! back off exponentially.
+//! Restart policy evaluation: whether and when a terminated task is replaced. A policy's own
+//! delay is used as it is. Without one, repeated failures back off from 5 to 30 seconds.
 
 use std::borrow::Borrow;
 use std::time::Duration;
 
 use swarm_api::time::{UnixTime, to_std, to_std_or};
-use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults, id};
+use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults};
 use swarm_throttle::Backoff;
 
 use super::node_condition::NodeCondition;
 use super::{exited_unexpectedly, self_terminated, status_time, uses_restart_attempt};
 use crate::pass::Pass;
 
-/// Minimum number of consecutive restarts that use the configured delay without backoff.
-const MIN_RESTARTS_BEFORE_BACKOFF: u32 = 2;
-/// Maximum number of times the delay is doubled.
-const MAX_DOUBLINGS: u32 = 6;
-/// Upper limit for backoff. A longer configured delay is used unchanged.
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// Jitter extends a backoff delay by at most `1 / JITTER_DIVISOR`.
-const JITTER_DIVISOR: u32 = 4;
-/// Number of distinct jitter values.
-const JITTER_STEPS: u64 = 256;
+/// The delays of a policy that sets none.
+const DEFAULT_DELAYS: Backoff = Backoff::new(defaults::RESTART_DELAY, Duration::from_secs(30));
 /// Minimum run time that resets the consecutive failure count.
 const MIN_STABLE_RUN: Duration = Duration::from_secs(60);
 
@@ -148,34 +140,20 @@ fn base_delay(task: &Task) -> Duration {
     to_std_or(restart_policy(task).delay.as_ref(), defaults::RESTART_DELAY)
 }
 
-/// Returns the number of consecutive restarts without backoff. With a restart window, backoff must
-/// not apply before `max_attempts`. Otherwise, the growing delays would push the earlier attempts
-/// out of the window, and the limit would never be reached.
-fn restarts_before_backoff(policy: &RestartPolicy) -> u32 {
-    let attempts = if restart_window(policy).is_some() { policy.max_attempts } else { 0 };
-    u32::try_from(attempts).unwrap_or(u32::MAX).max(MIN_RESTARTS_BEFORE_BACKOFF)
-}
-
-/// Returns the delay before `task` is replaced. The delay is 0 if the manager stopped the task.
-/// Otherwise it is the policy's delay with exponential backoff and per-task jitter, so that tasks
-/// that failed together do not restart together.
+/// Returns the delay before `task` is replaced, which is 0 if the manager stopped the task.
 pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> Duration {
     if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
         return Duration::ZERO;
     }
 
-    let base = base_delay(task);
-    let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
-    let doublings =
-        failures.saturating_sub(restarts_before_backoff(&restart_policy(task))).min(MAX_DOUBLINGS);
-    // Attempt 1 of a `Backoff` has the base delay, and each further attempt doubles it.
-    let doubled = Backoff::new(base, MAX_BACKOFF.max(base)).delay(doublings + 1);
-    if doubled == base {
-        return base;
+    // With a limit such as 5 attempts in 60 s, growing delays would push the earlier attempts out
+    // of the window, and the limit would never be reached.
+    let policy = restart_policy(task);
+    if policy.delay.is_some() || restart_window(&policy).is_some() {
+        return base_delay(task);
     }
 
-    // Add between 0 and `1 / JITTER_DIVISOR` of the delay, depending on the task's ID. The
-    // remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
-    let jitter = (id::stable_hash(task.id()) % JITTER_STEPS) as u32;
-    doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR)
+    // The first two failures in a row both get the minimum: 5, 5, 10, 20, 30, 30 s.
+    let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
+    DEFAULT_DELAYS.delay(failures.saturating_sub(1))
 }

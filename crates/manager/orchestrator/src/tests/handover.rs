@@ -152,10 +152,13 @@ fn old_task_stops_only_after_replacement_is_ready() {
 }
 
 #[test]
-fn continue_on_failure_retries_with_restart_backoff() {
+fn continue_on_failure_retries_after_the_restart_delay() {
     let action = FailureAction::FailureContinue.into();
     let mut world = world_with_service(2, UpdateConfig { failure_action: action, ..one_by_one() });
-    world.set_image("web", "missing:1");
+    world.update_service("web", |spec| {
+        set_restart_policy(spec, RestartPolicy { delay: seconds(5), ..RestartPolicy::default() });
+        task_template(spec).container.as_mut().unwrap().image = "missing:1".into();
+    });
     for _ in 0..40 {
         world.run_passes();
         let is_new = |t: &Task| t.spec_version > 1 && t.state() == TaskState::Assigned;

@@ -196,50 +196,34 @@ fn max_attempts_within_window_stops_crash_loop() {
     assert_eq!(world.active_tasks("web").len(), 0);
 }
 
-#[test]
-fn crash_loop_backs_off_and_stable_run_resets() {
-    let mut world = world_with_one_replica(None);
+/// Fails the service's task `count` times in a row, and returns the delay after each, in seconds.
+fn delays_of_crash_loop(world: &mut World, count: usize) -> Vec<u64> {
     let mut delays = Vec::new();
-    for _ in 0..9 {
-        let failed_at = world.now;
-        let plan = terminate_task(&mut world, TaskState::Failed);
-        delays.push(plan.next_wakeup().unwrap().saturating_duration_since(failed_at).as_secs());
-        world.advance_secs(delays[delays.len() - 1] as u32 + 1);
+    for _ in 0..count {
+        let plan = terminate_task(world, TaskState::Failed);
+        let delay = plan.next_wakeup().unwrap().saturating_duration_since(world.now).as_secs();
+        delays.push(delay);
+        world.advance_secs(delay as u32 + 1);
     }
-    for (delay, min) in delays.iter().zip([5, 5, 10, 20, 40, 80, 160, 300, 300]) {
-        assert!((min..=min + min / 4).contains(delay), "{delays:?}");
-    }
-    assert_eq!(delays[..2], [5, 5], "first restarts should use the configured delay");
-    world.advance_secs(3600);
-    let failed_at = world.now;
-    terminate_task(&mut world, TaskState::Failed);
-    world.advance_secs(5);
-    assert_eq!(
-        world.running_count("web"),
-        1,
-        "{} s",
-        world.now.saturating_duration_since(failed_at).as_secs()
-    );
+    delays
 }
 
 #[test]
-fn jitter_spreads_simultaneous_restarts() {
-    let mut world = World::new(&["a"]);
-    world.create_service("web", 20, |_| {});
-    for _ in 0..4 {
-        world.converge();
-        for task in world.active_tasks("web") {
-            world.report_state(&task.id, TaskState::Failed);
-        }
-        world.run_passes();
-        world.now += 40 * SECOND;
+fn crash_loop_backs_off_and_stable_run_resets() {
+    let mut world = world_with_one_replica(None);
+    assert_eq!(delays_of_crash_loop(&mut world, 7), [5, 5, 10, 20, 30, 30, 30]);
+
+    world.advance_secs(3600);
+    assert_eq!(delays_of_crash_loop(&mut world, 1), [5]);
+}
+
+#[test]
+fn explicit_delay_never_backs_off() {
+    for delay in [1, 5, 120] {
+        let policy = RestartPolicy { delay: seconds(delay), ..ON_FAILURE };
+        let mut world = world_with_one_replica(Some(policy));
+        assert_eq!(delays_of_crash_loop(&mut world, 6), [delay.unsigned_abs(); 6]);
     }
-    let starts = world
-        .active_tasks("web")
-        .into_iter()
-        .filter_map(|t| t.start_after.map(|at| (at.seconds, at.nanos)));
-    let starts: std::collections::BTreeSet<(i64, i32)> = starts.collect();
-    assert!(starts.len() > 10, "{starts:?}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub struct RestartFlags {
     /// Condition under which tasks are restarted (default: any)
     #[arg(long, value_enum, value_name = "CONDITION")]
     restart_condition: Option<RestartConditionFlag>,
-    /// Delay between restart attempts (default: 5s)
+    /// Delay between restart attempts (default: 5s, growing to 30s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     restart_delay: Option<Duration>,
     /// Limit on restart attempts (0 = unlimited)

@@ -37,7 +37,7 @@ fn applies_defaults_idempotently() {
     assert_eq!(filled.mode, Some(service_spec::Mode::Replicated(ReplicatedMode { replicas: 1 })));
     assert_eq!(filled.update.as_ref().unwrap().parallelism, 1);
     let restart = filled.task.as_ref().unwrap().restart.as_ref().unwrap();
-    assert_eq!(restart.delay.as_ref().unwrap().seconds, 5);
+    assert_eq!(restart.delay, None, "the default delay differs from every explicit one");
     assert_eq!(service(filled.clone()).unwrap(), filled);
 }
 
