@@ -44,7 +44,7 @@ pub struct SpecFlags {
     /// Number of tasks to retain per replica, including the current task (default: 5)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
-    /// Dispatcher heartbeat period (default: 5s)
+    /// Dispatcher heartbeat period (default: 1s)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
     /// Lifetime of node certificates (default: 2160h)
