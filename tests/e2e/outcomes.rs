@@ -351,52 +351,39 @@ x-task: &task {image: busybox, stop_signal: KILL, deploy: {restart_policy: {dela
 services:
   db: {<<: *task, command: httpd -f -p 80, networks: [back], ports: ['80'], mem_limit: 64m}
   lookup: {<<: *task, command: [sh, -c, 'nslookup -type=a db; sleep 1000']}
-  local: {<<: *task, command: 'httpd -f -p 127.0.0.1:80', ports: ['80']}
+  local:
+    <<: *task
+    command: httpd -f -p 127.0.0.1:80
+    ports: ['80']
+    deploy: {update_config: {x-ready-timeout: 20s}}
   child: {<<: *task, command: [sh, -c, 'tail /dev/zero; sleep 1000'], mem_limit: 16m}
   full: {<<: *task, command: [sh, -c, 'cat /dev/zero >/d/f; sleep 1000'], tmpfs: ['/d:size=1m']}
   typo: {<<: *task, command: [sh, -c, 'nslookup -type=a lokal; sleep 1000']}
   files: {<<: *task, command: [sh, -c, 'exec 3</ 4</ 5</ 6</ 7</; exec sleep 1000'], ulimits: {nofile: 10}}
   forks: {<<: *task, command: [sh, -c, '(sleep 9d & sleep 9d & wait); sleep 1000'], pids_limit: 3}
-  hung:
-    <<: *task
-    command: [sh, -c, 'httpd -f -p 80 & sleep 1; kill -STOP $$!; sleep 1000 | nc 127.0.0.1 80']
-  refused: {<<: *task, command: [sh, -c, 'while :; do nc typo 81; sleep 1; done']}
   migrate: {<<: *task, command: [sh, -c, 'echo no such table; exit 1']}
   app:
     <<: *task
     command: sleep 1000
     depends_on: {migrate: {condition: service_completed_successfully}}
-  store: {<<: *task, command: nc -ll -p 5432 -e dd of=/dev/null}
-  locked:
-    <<: *task
-    command: [sh, -c, 'echo altering; until nc store 5432 -e sh -c \"echo ALTER; sleep 1000\";
-      do sleep 1; done 2>/dev/null']
-  blocked:
-    <<: *task
-    command: sleep 1000
-    depends_on: {locked: {condition: service_completed_successfully}}
 networks: {back: {}}
 ";
 
 fn doctor_names_each_fault_once(f: &Fixture) {
     f.deploy("f", "-d", FAULTS).ok();
     let expected = [
-        "f: 11 problems",
+        "f: 8 problems",
         "f_typo.1 cannot resolve the name lokal",
         "which is probably local",
         "f_files.1 has too many open files: a process has reached its limit of 10",
         "f_forks.1 has reached its pids limit of 3",
-        "f_hung.1 hangs",
-        "the connections of f_refused.1 to another host keep being refused",
         "f_lookup.1 cannot resolve db, because it shares no network with f_db",
         "it listens on 127.0.0.1:80",
         "f_child.1 keeps running, but is out of memory",
         "the mount /d of f_full.1 is full",
         "this blocks f_app\n    | no such table",
-        "f_locked.1 is running, but shows no progress: it waits for a response from f_store (",
-        "this blocks f_blocked\n    | altering",
     ];
-    // A hang and failing connections are reported only once they have lasted.
+    // A closed port is a problem only after the ready timeout.
     eventually_within(Duration::from_secs(120), "doctor names all faults", || {
         let report = f.ctl("doctor f").stdout;
         if expected.iter().all(|text| report.contains(text)) { Ok(()) } else { Err(report) }

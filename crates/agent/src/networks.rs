@@ -25,7 +25,6 @@ mod port_handover;
 mod refcount;
 mod repair;
 pub(crate) mod requests;
-pub(crate) mod stalls;
 mod tunnel_keys;
 mod vxlan_paths;
 

@@ -20,10 +20,8 @@ impl TaskObservations {
             items.truncate(MAX_ITEMS);
         }
 
-        for item in [&mut self.unresponsive_mount, &mut self.silent_peer, &mut self.awaited_peer] {
-            if item.len() > MAX_ITEM_LEN {
-                item.clear();
-            }
+        if self.unresponsive_mount.len() > MAX_ITEM_LEN {
+            self.unresponsive_mount.clear();
         }
 
         if let Some(sockets) = &mut self.listening {

@@ -22,8 +22,8 @@ use crate::{CallError, Client, call};
 /// Time for which the call to the leader is retried. It covers an election, and ends before the
 /// diagnosis does, so that the reason is known.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The code of a task that does not listen, and those of the probes that fail because of it.
-const PORT_CLOSED: &str = "port-closed";
+/// The codes of a task that does not listen, and those of the probes that fail because of it.
+const NOT_LISTENING: [&str; 2] = ["port-closed", "port-idle"];
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
 /// The code with which a node blames a peer that does not answer it.
 const PATH_DOWN: &str = "path-down";
@@ -180,7 +180,9 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
     report.problems = root_causes(problems);
 
     // Every node finds a closed port by connecting to it, but only the leader knows the sockets.
-    for closed in report.problems.iter().filter(|problem| problem.code == PORT_CLOSED) {
+    for closed in
+        report.problems.iter().filter(|problem| NOT_LISTENING.contains(&problem.code.as_str()))
+    {
         for node in &mut report.nodes {
             node.problems.retain(|problem| {
                 !PORT_PROBES.contains(&problem.code.as_str())
@@ -216,8 +218,22 @@ pub fn format_counts<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>
     }
 
     counts.sort_by_key(|(kind, _)| *kind);
-    let items: Vec<String> = counts.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    let items: Vec<String> =
+        counts.iter().map(|(kind, count)| format_count(kind, **count)).collect();
     items.join(", ")
+}
+
+/// Formats a count of `kind`, which is a plural such as `addresses` or `paths between nodes`.
+fn format_count(kind: &str, count: u64) -> String {
+    if count != 1 {
+        return format!("{count} {kind}");
+    }
+
+    if let Some((noun, rest)) = kind.split_once("s ") {
+        return format!("1 {noun} {rest}");
+    }
+    let ending = if kind.ends_with("sses") { "es" } else { "s" };
+    format!("1 {}", kind.strip_suffix(ending).unwrap_or(kind))
 }
 
 #[cfg(test)]
@@ -228,6 +244,13 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[test]
+    fn count_of_one_is_singular() {
+        let counts = [("addresses", 1), ("names", 1), ("networks", 2), ("paths between nodes", 1)];
+        let counts = BTreeMap::from(counts.map(|(kind, count)| (kind.to_owned(), count)));
+        assert_eq!(format_counts(&counts), "1 address, 1 name, 2 networks, 1 path between nodes");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn slow_node_information_does_not_extend_the_diagnosis() {

@@ -78,7 +78,7 @@ fn changed_update(object: swarm_api::Object) -> Update {
 
 fn status(name: &str, running: u64, desired: u64, error: Option<&str>) -> (String, ServiceStatus) {
     let counts = Some(ServiceCounts { running, desired, ..ServiceCounts::default() });
-    let errors = error.map(|message| TaskError { message: message.into(), retry_at: None });
+    let errors = error.map(|message| TaskError { message: message.into(), ..TaskError::default() });
     let errors = errors.into_iter().collect();
     (format!("{name}-id"), ServiceStatus { counts, errors, ..ServiceStatus::default() })
 }

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::Kind;
 use swarm_api::time::unix_nanos;
+use swarm_api::{Kind, NodeRole};
 use swarm_client::Client;
 use swarm_client::watch::{Watch, select_all};
 use swarm_docker_types::event::cluster;
@@ -14,7 +14,7 @@ use tonic::Code;
 use super::managed_volume::VolumeEvents;
 use super::{Event, EventBus, Scope};
 
-/// Delay before retrying the watch. A worker keeps retrying because it may be promoted.
+/// Delay before retrying the watch, and between checks of whether a worker has been promoted.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Initial store version. Watching from this version replays all retained changes.
 const INITIAL_VERSION: u64 = 1;
@@ -24,6 +24,7 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
     let client = client.clone().with_replica_reads();
     let mut watch = new_watch();
     let mut volumes = VolumeEvents::default();
+    wait_until_manager(&client).await;
 
     loop {
         match watch.next(&client).await {
@@ -43,15 +44,30 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
                 }
             }
             Err(status) => {
-                if status.code() == Code::FailedPrecondition {
-                    // The node is not in a cluster and may join a different one.
+                if status.code() == Code::FailedPrecondition || lacks_manager(&client).await {
+                    // The node may be in a different cluster when it is next a manager.
                     watch = new_watch();
                     volumes = VolumeEvents::default();
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
+                wait_until_manager(&client).await;
             }
         }
     }
+}
+
+/// Waits while the node is no manager. Each attempt to watch would count as a failed RPC in the
+/// node's metrics.
+async fn wait_until_manager(client: &Client) {
+    while lacks_manager(client).await {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Returns whether the node is known to be a worker, or outside a cluster.
+async fn lacks_manager(client: &Client) -> bool {
+    let info = client.node_info().await;
+    info.is_ok_and(|info| !info.control_available && info.role() != NodeRole::Manager)
 }
 
 fn object_selectors() -> impl Iterator<Item = WatchSelector> {

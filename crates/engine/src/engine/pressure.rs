@@ -36,8 +36,6 @@ pub struct Pressure {
     pub oom_kills: u64,
     /// Read only with [`PressureSources::cpu`].
     pub throttling: Throttling,
-    /// Read only with [`PressureSources::cpu`].
-    pub cpu_time: Duration,
     /// Targets of the writable mounts that have no free space or inodes.
     pub full_mounts: Vec<PathBuf>,
     /// Target of a writable mount whose server does not respond.
@@ -46,15 +44,12 @@ pub struct Pressure {
     pub denied_forks: u64,
     /// The soft limit of open files of a process that is at that limit now.
     pub open_files_limit: Option<u64>,
-    /// The PID and CPU time, in clock ticks, of each process that is stopped or in a system call
-    /// that cannot be interrupted. Only one that is unchanged in a later sample is stuck.
-    pub blocked_processes: Vec<(i32, u64)>,
 }
 
 /// Selects what is read for one container.
 #[derive(Debug, Clone, Default)]
 pub struct PressureSources {
-    /// Whether to read the CPU time and the effect of the CPU limit.
+    /// Whether to read the effect of the CPU limit.
     pub cpu: bool,
     pub network_mounts: NetworkMounts,
 }
@@ -129,9 +124,7 @@ impl Engine {
             let mut pressure = Pressure { oom_kills, ..Pressure::default() };
             processes::read(&group, &mut pressure);
             if sources.cpu {
-                let usage = usage::usage(&group);
-                pressure.throttling = usage.throttling;
-                pressure.cpu_time = usage.cpu;
+                pressure.throttling = usage::usage(&group).throttling;
             }
             if let Some(pid) = pid.filter(|_| !targets.is_empty()) {
                 read_mounts(pid, &targets, &sources.network_mounts, shim, &mut pressure);

@@ -1,7 +1,7 @@
 //! Network diagnostics: runs probes and records flows on the nodes, and explains the verdicts of
 //! network policies.
 
-pub(crate) mod connection;
+mod connection;
 mod flows;
 mod history;
 mod recordings;

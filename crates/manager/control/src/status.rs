@@ -19,6 +19,7 @@ use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, Ta
 use swarm_raft_store::{Action, Change, View};
 
 pub(crate) use self::cache::StatusCache;
+use crate::service::problems::awaited_services;
 
 /// Maximum number of distinct task errors in a status.
 const MAX_ERRORS: usize = 8;
@@ -105,13 +106,13 @@ fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
 
     let slots = slot::group(view.tasks_by_service(service.id()));
     let mut seen = BTreeSet::new();
-    let errors = slots.values().filter_map(|tasks| slot_error(tasks));
+    let errors = slots.values().filter_map(|tasks| slot_error(view, service, tasks));
     errors.filter(|error| seen.insert(error.message.clone())).take(MAX_ERRORS).collect()
 }
 
 /// Returns the reason why the current task of a slot is not running, or `None` if it is running or
-/// starting normally. `tasks` starts with the current task, followed by older ones.
-fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
+/// has nothing to report. `tasks` starts with the current task, followed by older ones.
+fn slot_error(view: &View, service: &Service, tasks: &[&Task]) -> Option<TaskError> {
     let (task, previous) = tasks.split_first()?;
     if !task.should_run() || matches!(task.state(), TaskState::Running | TaskState::Complete) {
         return None;
@@ -132,7 +133,33 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     }
 
     let retry_at = if task.is_delayed() { task.start_after } else { None };
-    Some(TaskError { message, retry_at })
+    Some(TaskError { message, retry_at, is_progress: is_slot_starting(view, service, tasks) })
+}
+
+/// Returns whether the current task of a slot is on its way to running, and nothing has gone wrong.
+/// `tasks` starts with the current task, followed by older ones.
+pub(crate) fn is_slot_starting(view: &View, service: &Service, tasks: &[&Task]) -> bool {
+    let Some((task, older)) = tasks.split_first() else { return false };
+    if !task.should_run() || task.state() >= TaskState::Running {
+        return false;
+    }
+
+    let follows_exit = older.first().is_some_and(|previous| {
+        previous.spec_version == task.spec_version && crash_loop::has_exited(previous)
+    });
+    if follows_exit || task.consecutive_failures > 0 {
+        return false;
+    }
+
+    // A pending task has found no node, unless it waits for a dependency, or for its predecessor
+    // to release a volume or a port.
+    let has_predecessor = older.iter().any(|previous| {
+        let is_stopping = !previous.should_run() && !previous.is_terminal();
+        is_stopping && view.node_of(previous).is_some_and(Node::is_ready)
+    });
+    task.state() != TaskState::Pending
+        || has_predecessor
+        || !awaited_services(view, service).is_empty()
 }
 
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its

@@ -68,8 +68,11 @@ impl State {
                 tasks.partition(|task| task.state() == TaskState::Running);
             let running = running.len() as u64;
             let desired = service.replicas().unwrap_or(running);
-            let to_error =
-                |t: &Task| TaskError { message: t.pending_reason(), retry_at: t.start_after };
+            let to_error = |t: &Task| TaskError {
+                message: t.pending_reason(),
+                retry_at: t.start_after,
+                is_progress: false,
+            };
             let error = waiting.into_iter().map(to_error).find(|error| !error.message.is_empty());
             ServiceStatus {
                 counts: Some(ServiceCounts { running, desired, ..ServiceCounts::default() }),

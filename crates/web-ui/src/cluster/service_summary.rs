@@ -25,7 +25,8 @@ impl<'a> ServiceSummary<'a> {
     /// Looks up the status of `service`.
     pub fn new(cluster: &'a ClusterState, service: &'a Service, tasks: &'a [&'a Task]) -> Self {
         let status = cluster.statuses.get(&service.id);
-        let has_errors = status.is_some_and(|status| !status.errors.is_empty());
+        let has_errors =
+            status.is_some_and(|status| status.errors.iter().any(|error| !error.is_progress));
         let problem = cluster.service_problems.get(&service.id).filter(|_| !has_errors);
         Self {
             problem: problem.map(String::as_str),
@@ -36,6 +37,11 @@ impl<'a> ServiceSummary<'a> {
             errors: status.map_or(&[], |status| &status.errors),
             rollout: status.and_then(|status| status.rollout.as_ref()),
         }
+    }
+
+    /// Returns whether a task is not running for another reason than a normal start.
+    pub fn has_task_errors(&self) -> bool {
+        self.errors.iter().any(|error| !error.is_progress)
     }
 
     /// Describes the rollout if an update is in progress, or if it was paused, was rolled back or

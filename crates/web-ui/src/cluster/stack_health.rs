@@ -46,7 +46,7 @@ impl StackHealth {
 fn service_health(status: &ServiceSummary<'_>) -> Health {
     let is_converging = status.is_degraded || status.service.is_updating();
     let is_blocked =
-        status.service.is_update_paused() || (is_converging && !status.errors.is_empty());
+        status.service.is_update_paused() || (is_converging && status.has_task_errors());
     if is_blocked || status.problem.is_some() {
         Health::Degraded
     } else if is_converging {

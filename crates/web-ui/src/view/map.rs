@@ -248,7 +248,7 @@ fn problems(cluster: &ClusterState) -> Markup {
 
 /// Returns whether a service is blocked, as opposed to converging.
 fn is_blocked(status: &ServiceSummary<'_>) -> bool {
-    !status.errors.is_empty() || status.service.is_update_paused()
+    status.has_task_errors() || status.service.is_update_paused()
 }
 
 fn problem_row(status: &ServiceSummary<'_>) -> Markup {

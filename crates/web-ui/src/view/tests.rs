@@ -31,7 +31,7 @@ fn cluster() -> ClusterState {
         desired_state: TaskState::Running.into(),
         ..Task::default()
     };
-    let errors = vec![TaskError { message: XSS_PAYLOAD.into(), retry_at: None }];
+    let errors = vec![TaskError { message: XSS_PAYLOAD.into(), ..TaskError::default() }];
     let status = ServiceStatus { degraded: true, errors, ..ServiceStatus::default() };
     let objects = Cache {
         statuses: BTreeMap::from([("s".into(), status)]),

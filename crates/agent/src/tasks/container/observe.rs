@@ -1,12 +1,12 @@
-//! Observes the application in a running task: its sockets and connections, the limits that it has
-//! reached, blocked processes, full mounts and unknown names. The managers derive problems from that.
+//! Observes the application in a running task: its sockets, the limits that it has reached, full
+//! mounts and unknown names. The managers derive problems from that.
 //!
 //! Every change is a write to the replicated store, so the observations are conditions that change
 //! rarely, and not measurements. Ports and mounts are read only for tasks that have them.
 
 mod condition;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,10 +18,9 @@ use swarm_overlay_net::kernel::netns::NetNs;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use self::condition::{Failures, Idleness, ReachedLimit};
+use self::condition::ReachedLimit;
 use super::ContainerController;
 use crate::networks::listeners::Listeners;
-use crate::networks::stalls::{self, ConnectionSample};
 
 /// Bounds of the interval between samples. It grows with the age of the task, because most changes
 /// happen while the application starts.
@@ -31,10 +30,6 @@ const INTERVAL_DIVISOR: u32 = 8;
 /// Time after its start in which the sockets of a task without public ports are observed. A port
 /// that opens later, as for a debugger, cannot be expected of a task that is starting.
 const STARTUP_PERIOD: Duration = Duration::from_secs(5 * 60);
-/// Minimum interval between samples of the connections, which cost more than the others.
-const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
-/// Time without progress after which a blocked process is reported.
-const BLOCKED_TIME: Duration = Duration::from_secs(20);
 /// Timeout for reading the lookups of a task that has failed.
 const LAST_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without a further OOM kill after which the earlier ones are no longer reported.
@@ -70,11 +65,6 @@ pub(super) struct Observer {
     pids: ReachedLimit,
     /// The kernel's count at the previous sample.
     denied_forks: u64,
-    /// The time since which each entry of [`Pressure::blocked_processes`] has been unchanged.
-    blocked_since: BTreeMap<(i32, u64), Instant>,
-    previous_connections: Option<(ConnectionSample, Instant)>,
-    connection_failures: Failures,
-    idleness: Idleness,
 }
 
 impl Observer {
@@ -145,40 +135,6 @@ impl Observer {
         let denied = (pressure.denied_forks > self.denied_forks).then_some(pressure.denied_forks);
         self.denied_forks = pressure.denied_forks;
         self.current.pids_limit_reached = self.pids.record(denied, now).is_some();
-
-        // A process that waits for a busy disk is often blocked too, but its CPU time grows.
-        self.blocked_since.retain(|process, _| pressure.blocked_processes.contains(process));
-        for process in &pressure.blocked_processes {
-            self.blocked_since.entry(*process).or_insert(now);
-        }
-        self.current.process_blocked =
-            self.blocked_since.values().any(|since| now - *since >= BLOCKED_TIME);
-    }
-
-    fn record_job_activity(&mut self, cpu_time: Duration, now: Instant) {
-        // A task that has run has used some CPU time, so 0 means that the cgroup was not read.
-        if !cpu_time.is_zero()
-            && let Some(is_idle) = self.idleness.record(cpu_time, now)
-        {
-            self.current.idle = is_idle;
-        }
-    }
-
-    fn record_connections(&mut self, sample: ConnectionSample, now: Instant) {
-        self.current.stalled_port = sample.stalled_port.unwrap_or(0).into();
-
-        let previous = self.previous_connections.replace((sample, now));
-        let has_failed = previous.is_some_and(|(previous, _)| sample.has_failed_since(&previous));
-        self.current.connections_failing = self.connection_failures.record(has_failed, now);
-
-        // The first address stays, because a task that tries many would cause a write for each.
-        if !self.current.connections_failing {
-            self.current.silent_peer.clear();
-        } else if self.current.silent_peer.is_empty()
-            && let Some(address) = sample.silent_peer
-        {
-            self.current.silent_peer = address.to_string();
-        }
     }
 }
 
@@ -202,7 +158,7 @@ impl ContainerController {
         let resources = self.task.spec.as_ref().and_then(|spec| spec.resources.as_ref());
         let limits = resources.and_then(|resources| resources.limits.as_ref());
         let sources = PressureSources {
-            cpu: self.is_job() || limits.is_some_and(|limits| limits.nano_cpus > 0),
+            cpu: limits.is_some_and(|limits| limits.nano_cpus > 0),
             network_mounts: self.observer.lock().network_mounts.clone(),
         };
 
@@ -215,9 +171,7 @@ impl ContainerController {
             if self.has_sandbox() {
                 self.observe_names(interval).await;
             }
-            self.observe_connections().await;
             self.observe_pressure(sources.clone()).await;
-            self.observe_awaited_peer().await;
             if self.current_observations() != reported {
                 return;
             }
@@ -336,37 +290,8 @@ impl ContainerController {
         self.observer.lock().current.unknown_names = names.cloned().unwrap_or_default();
     }
 
-    async fn observe_connections(&self) {
-        let previous = self.observer.lock().previous_connections;
-        if previous.is_some_and(|(_, time)| time.elapsed() < CONNECTIONS_INTERVAL) {
-            return;
-        }
-
-        if let Some(sample) = self.sample_connections().await {
-            self.observer.lock().record_connections(sample, Instant::now());
-        }
-    }
-
-    async fn sample_connections(&self) -> Option<ConnectionSample> {
-        if self.has_sandbox() {
-            let read = ConnectionSample::in_namespace;
-            return self.node.networks.run_in_sandbox(self.task.id(), read).await.ok()?;
-        }
-
-        let open = self.observer.lock().current.listening.as_ref()?.open_ports();
-        let mut ports: BTreeSet<u16> = BTreeSet::new();
-        for port in open {
-            if let ContainerPort::Tcp(number) = port {
-                ports.extend(u16::try_from(number).ok());
-            }
-        }
-        self.run_in_shared_namespace(move || ConnectionSample::of_ports(&ports)).await?
-    }
-
     async fn observe_pressure(&self, sources: PressureSources) {
-        // The processes of a container that is frozen, as for a backup, look blocked.
-        let running = self.find_container().filter(|container| !container.is_paused);
-        let Some(container) = running else { return };
+        let Some(container) = self.find_container() else { return };
         let pressure = match self.node.engine.pressure(&container, sources).await {
             Ok(pressure) => pressure,
             Err(error) => {
@@ -375,28 +300,7 @@ impl ContainerController {
             }
         };
 
-        let mut observer = self.observer.lock();
-        observer.record(&pressure, Instant::now());
-        // A server is expected to be idle between requests.
-        if self.is_job() {
-            observer.record_job_activity(pressure.cpu_time, Instant::now());
-        }
-    }
-
-    /// Records the server for which an idle job waits.
-    async fn observe_awaited_peer(&self) {
-        let is_idle = self.observer.lock().current.idle;
-        let mut peer = None;
-        if is_idle && self.has_sandbox() {
-            let search = self.node.networks.run_in_sandbox(self.task.id(), stalls::awaited_peer);
-            peer = search.await.ok().flatten();
-        }
-        self.observer.lock().current.awaited_peer =
-            peer.map(|address| address.to_string()).unwrap_or_default();
-    }
-
-    fn is_job(&self) -> bool {
-        self.task.job_iteration > 0
+        self.observer.lock().record(&pressure, Instant::now());
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads from `/proc` whether the processes of a container have reached a limit or cannot run.
+//! Reads from `/proc` whether the processes of a container have reached a limit.
 //! Processes can exit at any time, so a file that cannot be read is no evidence.
 
 use std::fs;
@@ -13,9 +13,6 @@ const MAX_PROCESSES: usize = 64;
 /// One that leaks them still has those that a failed request has just closed.
 const SPARE_FILES: u64 = 2;
 const SPARE_FILES_DIVISOR: u64 = 50;
-/// Positions of the state and of the user time after the name, in proc_pid_stat(5).
-const STATE_FIELD: usize = 0;
-const USER_TIME_FIELD: usize = 11;
 
 /// Adds what the processes in the cgroup `group` show to `pressure`.
 pub(super) fn read(group: &str, pressure: &mut Pressure) {
@@ -35,10 +32,6 @@ pub(super) fn read(group: &str, pressure: &mut Pressure) {
         if pressure.open_files_limit.is_none() {
             pressure.open_files_limit = reached_file_limit(&process, &status);
         }
-        let stat = fs::read(process.join("stat")).unwrap_or_default();
-        if let Some(cpu_time) = blocked_cpu_time(&String::from_utf8_lossy(&stat)) {
-            pressure.blocked_processes.push((pid, cpu_time));
-        }
     }
 }
 
@@ -56,35 +49,8 @@ fn reached_file_limit(process: &Path, status: &str) -> Option<u64> {
     (open >= threshold).then_some(limit)
 }
 
-/// Returns the CPU time of a process that a signal has stopped (`T`), or that waits for a device or
-/// a file server (`D`).
-fn blocked_cpu_time(stat: &str) -> Option<u64> {
-    // The name is in parentheses, and may itself contain any character.
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    if !matches!(*fields.get(STATE_FIELD)?, "T" | "D") {
-        return None;
-    }
-
-    let user: u64 = fields.get(USER_TIME_FIELD)?.parse().ok()?;
-    let system: u64 = fields.get(USER_TIME_FIELD + 1)?.parse().ok()?;
-    Some(user.saturating_add(system))
-}
-
 /// Returns the first number on the line of `text` that starts with `label`.
 fn number_after(text: &str, label: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
     rest.split_whitespace().next()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_stopped_or_uninterruptible_process_is_blocked() {
-        for (state, expected) in [("T", Some(12)), ("D", Some(12)), ("S", None), ("t", None)] {
-            let stat = format!("7 (a) T b) {state} 1 7 7 0 -1 0 0 0 0 0 5 7 0 0");
-            assert_eq!(blocked_cpu_time(&stat), expected, "{state}");
-        }
-    }
 }

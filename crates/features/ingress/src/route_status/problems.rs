@@ -2,7 +2,7 @@
 
 use swarm_api::time::UnixTime;
 use swarm_api::{RouteState, RouteStatus, Service};
-use swarm_control::service::problems::SERVICE_DEGRADED;
+use swarm_control::service::problems::{SERVICE_DEGRADED, is_starting};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -29,7 +29,10 @@ impl Check<View> for Routes {
         let inspector = Inspector::new(view);
         for service in view.all::<Service>() {
             for status in inspector.statuses(service, now, false) {
-                check_route(service, &status, report);
+                let has_no_task = status.state() == RouteState::NoEndpoints;
+                if !(has_no_task && is_starting(view, service, now)) {
+                    check_route(service, &status, report);
+                }
             }
         }
 

@@ -2,7 +2,7 @@
 //! data plane is tested, applied to the stored specs.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv6Net};
 use swarm_access::error::ApiError;
@@ -10,7 +10,7 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::policy::{PermissionKind, grant_command};
 use swarm_api::stack::stack_of;
-use swarm_api::{Network, Node, PortConfig, Service, Task};
+use swarm_api::{Network, Node, PortConfig, Service};
 use swarm_network_policy::{
     Denial, Direction, Flow, Identity, ObservedFlow, Party, Peer, Policy, Port, Protocol, Rule,
     Selector, Verdict, evaluate,
@@ -254,36 +254,6 @@ pub(super) fn explain(
     Ok(ExplainConnectionResponse { blocking_rules, reasons })
 }
 
-/// Returns the name of the server that `task` keeps trying to connect to, and the settings that
-/// block it. Returns `None` if the policy is not the cause.
-pub(crate) fn find_blocked(
-    view: &View,
-    service: &Service,
-    task: &Task,
-) -> Option<(String, BlockingRule)> {
-    let address: SocketAddr = task.observations()?.silent_peer.parse().ok()?;
-    let port = Port { protocol: Protocol::Tcp, number: address.port() };
-    let server = find_server(view, service, address.ip().to_canonical(), port);
-
-    // Each node allocates the addresses of its bridge, so this one may be that of a task.
-    let is_on_bridge = service.networks().iter().any(|network| {
-        view.get::<Network>(network.network_id()).is_none_or(|stored| stored.subnet.is_empty())
-    });
-    if is_on_bridge && matches!(server, End::Address(IpAddr::V4(ip)) if ip.is_private()) {
-        return None;
-    }
-
-    let name = format!("{} on port {}", server.name(), address.port());
-
-    let connection =
-        Connection { client: End::of(view, service), server, port, port_allow: Vec::new() };
-    let combined = connection.blocking_rules().into_iter().reduce(|first, next| BlockingRule {
-        cause: format!("{}, and {}", first.cause, next.cause),
-        remedy: format!("{}, and {}", first.remedy, next.remedy),
-    })?;
-    Some((name, combined))
-}
-
 /// Names the setting that has dropped the packets of `flow`, or returns `None` if none has.
 pub(super) fn blocking_setting(view: &View, flow: &ObservedFlow) -> Option<String> {
     let (client, server) = (flow.client.to_string(), flow.server.to_string());
@@ -338,7 +308,7 @@ fn find_server<'v>(view: &'v View, client: &Service, address: IpAddr, port: Port
 
 /// Returns the service that has `address` as a virtual IP or as that of a task, on one of the
 /// networks with these IDs. Other networks can have the same subnet.
-pub(crate) fn find_service_at<'v>(
+fn find_service_at<'v>(
     view: &'v View,
     networks: &BTreeSet<&str>,
     address: IpAddr,

@@ -25,7 +25,7 @@ async fn store() -> Store {
         for service in &services {
             tx.create(service.clone())?;
         }
-        tx.create(web_task(""))?;
+        tx.create(web_task())?;
         Ok::<_, StoreError>(())
     });
     created.await.unwrap();
@@ -45,13 +45,11 @@ fn service(name: &str, vip: &str, network_policy: Option<NetworkPolicy>) -> Serv
     Service { id: format!("id{name}"), spec: Some(spec), endpoint, ..Service::default() }
 }
 
-fn web_task(silent_peer: &str) -> Task {
-    let observations = TaskObservations { silent_peer: silent_peer.into(), ..Default::default() };
+fn web_task() -> Task {
     Task {
         id: "t1".into(),
         service_id: "idshop_web".into(),
         node_id: "n1".into(),
-        status: Some(TaskStatus { observations: Some(observations), ..TaskStatus::default() }),
         ..Task::default()
     }
 }
@@ -166,15 +164,4 @@ async fn explanation_names_every_setting_that_blocks() {
             "add \"cidr=198.51.100.1/32,port=80\" to x-allow.ingress of shop_db"
         ]
     );
-}
-
-#[tokio::test]
-async fn timeout_is_blamed_on_the_policy_only_if_that_denies_it() {
-    let view = store().await.view();
-    let web = view.by_name::<Service>("shop_web").unwrap();
-
-    let (server, rule) = connection::find_blocked(&view, web, &web_task("10.0.1.3:6379")).unwrap();
-    assert_eq!(server, "shop_db on port 6379");
-    assert_eq!(rule.cause, "x-allow.ingress of shop_db allows only \"service=blog_web\"");
-    assert!(connection::find_blocked(&view, web, &web_task("10.0.1.2:6379")).is_none());
 }

@@ -14,13 +14,12 @@ use swarm_raft_store::View;
 
 use super::lookups;
 use super::problems::{
-    CRASH_LOOP, JOB_FAILED, RECURRING_CRASHES, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING,
-    awaited_services,
+    CRASH_LOOP, DEPENDENCY_WITHOUT_TASKS, JOB_FAILED, RECURRING_CRASHES, SERVICE_DEGRADED,
+    UPDATE_PAUSED, UPDATE_PENDING, awaited_services, wants_no_tasks,
 };
 use super::symptoms::{
-    CONNECTION_BLOCKED, CONNECTIONS_FAILING, CPU_THROTTLED, JOB_BLOCKING, LIMIT_REACHED,
-    MOUNT_FULL, MOUNT_UNRESPONSIVE, NAME_NOT_RESOLVED, PEER_ON_OTHER_NETWORK, PORT_CLOSED,
-    PROCESSES_OOM_KILLED, TASK_HUNG,
+    LIMIT_REACHED, MOUNT_FULL, MOUNT_UNRESPONSIVE, NAME_NOT_RESOLVED, PEER_ON_OTHER_NETWORK,
+    PORT_CLOSED, PROCESSES_OOM_KILLED,
 };
 use crate::status::{crash_loop, task_counts};
 
@@ -39,16 +38,14 @@ pub(crate) const FAULTS: &[Kind] = &[
     LIMIT_REACHED,
     PEER_ON_OTHER_NETWORK,
     NAME_NOT_RESOLVED,
-    CONNECTION_BLOCKED,
 ];
 /// Effects of any fault, including one of a dependency. Each explains the later ones.
-const EFFECTS: &[Kind] =
-    &[PORT_CLOSED, CONNECTIONS_FAILING, TASK_HUNG, JOB_BLOCKING, REQUESTS_FAILING];
+const EFFECTS: &[Kind] = &[PORT_CLOSED, REQUESTS_FAILING];
 /// Failures of tasks. Each explains the later ones, and its remedy covers the faults of its task.
 const FAILURES: &[Kind] =
     &[CRASH_LOOP, UPDATE_PAUSED, SERVICE_DEGRADED, UPDATE_PENDING, RECURRING_CRASHES];
 /// The problems of a dependency that is down, or that does not complete.
-const OUTAGES: &[Kind] = &[CRASH_LOOP, JOB_FAILED, JOB_BLOCKING, SERVICE_DEGRADED];
+const OUTAGES: &[Kind] = &[CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, DEPENDENCY_WITHOUT_TASKS];
 
 /// Adds the possible causes to the problems of services.
 pub fn link(view: &View, now: UnixTime, problems: &mut [Problem]) {
@@ -112,7 +109,7 @@ pub fn failed_dependencies<'v>(
 
 fn is_down(view: &View, service: &Service, now: UnixTime) -> bool {
     let counts = task_counts(view, service);
-    let has_no_task = counts.running == 0 && counts.desired > 0;
+    let has_no_task = (counts.running == 0 && counts.desired > 0) || wants_no_tasks(view, service);
     !service.is_job() && (has_no_task || crash_loop::find(view, service, now).is_some())
 }
 
@@ -132,10 +129,7 @@ fn causes_in_service(code: &str) -> Vec<Kind> {
 
     let mut causes = vec![CRASH_LOOP, UPDATE_PAUSED];
     causes.extend(FAULTS.iter().chain(earlier(EFFECTS)));
-    // A task that gets no CPU time responds late, and one that is missing leaves errors behind.
-    if code == TASK_HUNG.code {
-        causes.push(CPU_THROTTLED);
-    }
+    // A task that is missing leaves errors behind.
     if code == REQUESTS_FAILING.code {
         causes.push(SERVICE_DEGRADED);
     }

@@ -1,6 +1,6 @@
 //! Problems of services, their deployments and their job runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_api::id::Id;
@@ -8,7 +8,7 @@ use swarm_api::object::Stored;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    DeployOutcome, DeployResult, EventType, RunState, Service, Stack, Task, TaskState,
+    DeployOutcome, DeployResult, EventType, RunState, Service, Stack, Task, TaskState, slot,
 };
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
@@ -17,7 +17,7 @@ use swarm_spec::volume_credentials::REDACTED;
 use super::remedy;
 use crate::stack::outcome::has_version_worked;
 use crate::stack::problems::REVISION_FAILED;
-use crate::status::{crash_loop, outcome, service_status, task_counts};
+use crate::status::{crash_loop, is_slot_starting, outcome, service_status, task_counts};
 
 pub use crate::status::crash_loop::CRASH_LOOP_FAILURES;
 
@@ -54,7 +54,12 @@ const UPDATE_ROLLED_BACK: Kind = Kind::new(
 pub const SERVICE_DEGRADED: Kind = Kind::new(
     "service-degraded",
     Severity::Error,
-    "A service has fewer running tasks than it should.",
+    "A service has fewer running tasks than it should, apart from tasks that are starting normally.",
+);
+pub(super) const DEPENDENCY_WITHOUT_TASKS: Kind = Kind::new(
+    "dependency-without-tasks",
+    Severity::Warning,
+    "A service that another service depends on is scaled to zero, or has no eligible node.",
 );
 const HOST_USER_NAMESPACE: Kind = Kind::new(
     "host-user-namespace",
@@ -74,17 +79,20 @@ impl Check<View> for RunningTasks {
             UPDATE_PENDING,
             UPDATE_ROLLED_BACK,
             SERVICE_DEGRADED,
+            DEPENDENCY_WITHOUT_TASKS,
             HOST_USER_NAMESPACE,
         ]
     }
 
     fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
+        check_dependencies(view, report);
+
         for service in view.all::<Service>() {
             check_crash_loop(view, service, now, report);
             check_recurring_crashes(view, service, now, report);
             check_update(view, service, now, report);
             check_pending_update(view, service, now, report);
-            check_task_count(view, service, report);
+            check_task_count(view, service, now, report);
 
             let tasks = view.tasks_by_service(service.id()).filter(|task| task.should_run());
             let reasons: BTreeSet<_> = tasks.filter_map(|task| task.userns_fallback()).collect();
@@ -188,9 +196,61 @@ fn check_pending_update(view: &View, service: &Service, now: UnixTime, report: &
     }
 }
 
-fn check_task_count(view: &View, service: &Service, report: &mut Report) {
+/// Reports the services that run no tasks on purpose, although other services depend on them. The
+/// name of such a service still resolves to its virtual IP, so its clients show no symptom of that.
+fn check_dependencies(view: &View, report: &mut Report) {
+    // The names of the dependent services, by the name of their dependency.
+    let mut dependents: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for service in view.all::<Service>().filter(|service| service.replicas() != Some(0)) {
+        for dependency in service.spec.iter().flat_map(|spec| &spec.depends_on) {
+            dependents.entry(dependency.service.as_str()).or_default().insert(service.name());
+        }
+    }
+
+    for (name, dependents) in dependents {
+        let Some(dependency) = view.by_name::<Service>(name) else { continue };
+        if !wants_no_tasks(view, dependency) {
+            continue;
+        }
+
+        let (reason, remedy) = if dependency.is_global() {
+            (
+                "no node is eligible",
+                format!("run 'swarmctl explain {name}' to see why on each node"),
+            )
+        } else {
+            ("it is scaled to zero", format!("run 'swarmctl service scale {name}=1'"))
+        };
+        let dependents = Vec::from_iter(dependents).join(", ");
+        let cause = format!("{reason}, but it is a dependency of {dependents}");
+        report.add(&DEPENDENCY_WITHOUT_TASKS, Object::of(dependency), cause, remedy);
+    }
+}
+
+/// Returns whether the service is to have no task, and no request or schedule will start one.
+pub(super) fn wants_no_tasks(view: &View, service: &Service) -> bool {
+    !service.is_job() && !service.is_wakeable() && task_counts(view, service).desired == 0
+}
+
+/// Returns whether the service lacks tasks only because they are starting normally, and within the
+/// ready timeout.
+pub fn is_starting(view: &View, service: &Service, now: UnixTime) -> bool {
+    let mut starting: u64 = 0;
+    for tasks in slot::group(view.tasks_by_service(service.id())).values() {
+        let created_at = tasks.first().and_then(|task| task.meta?.created_at);
+        let deadline = created_at.map_or(now, UnixTime::from) + service.ready_timeout();
+        if now < deadline && is_slot_starting(view, service, tasks) {
+            starting += 1;
+        }
+    }
+
     let counts = task_counts(view, service);
-    if service.is_job() || counts.running >= counts.desired {
+    starting > 0 && counts.running + starting >= counts.desired
+}
+
+fn check_task_count(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    let counts = task_counts(view, service);
+    if service.is_job() || counts.running >= counts.desired || is_starting(view, service, now) {
         return;
     }
 
@@ -250,7 +310,7 @@ pub fn awaited_services<'v>(view: &'v View, service: &Service) -> Vec<&'v Servic
 }
 
 /// Returns a suffix for a cause that names the services that wait for `service`, if there are any.
-pub(super) fn blocked_dependents(view: &View, service: &Service) -> String {
+fn blocked_dependents(view: &View, service: &Service) -> String {
     let mut names = Vec::new();
     for other in view.all::<Service>() {
         if awaited_services(view, other).iter().any(|awaited| awaited.id == service.id) {

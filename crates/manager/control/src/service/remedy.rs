@@ -6,7 +6,6 @@ use swarm_api::{Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
 use super::lookups::{self, Reason};
-use crate::diagnose::connection::find_blocked;
 
 /// The permission bits that let a user other than the owner read a file.
 const READABLE_BY_OTHERS: u32 = 0o044;
@@ -33,9 +32,6 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     }
     if let Some(remedy) = unreadable_file(task) {
         return remedy;
-    }
-    if let Some((server, rule)) = find_blocked(view, service, task) {
-        return format!("it cannot connect to {server}, because {}: {}", rule.cause, rule.remedy);
     }
 
     // Any application may look up a name in vain, so one without a relation to a service is a hint.

@@ -1,34 +1,31 @@
 //! Problems of applications whose tasks are running, derived from the observations of their nodes.
 
-use std::net::SocketAddr;
-
-use swarm_api::object::Stored;
-use swarm_api::stack::stack_of;
+use swarm_api::readiness::ContainerPort;
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
 use super::lookups::{self, Reason};
-use super::problems::blocked_dependents;
+use super::problems::{CRASH_LOOP, DEPENDENCY_WITHOUT_TASKS, UPDATE_PAUSED};
 use super::remedy;
-use crate::diagnose::connection::{find_blocked, find_service_at};
-use crate::operator::ownership::members;
-
-/// Maximum number of services whose sockets a remedy lists.
-const MAX_LISTED_SERVERS: usize = 5;
 
 pub const PORT_CLOSED: Kind = Kind::new(
     "port-closed",
     Severity::Error,
-    "A running task does not listen on a port that its service publishes or routes to.",
+    "After the ready timeout, no task of a service listens on a routed port, or on any published port.",
+);
+const PORT_IDLE: Kind = Kind::new(
+    "port-idle",
+    Severity::Note,
+    "A task does not listen on a published or routed port, but it is still starting, or the service is reachable through another port or task.",
 );
 pub(super) const PROCESSES_OOM_KILLED: Kind = Kind::new(
     "processes-oom-killed",
     Severity::Error,
     "A process of a running task was killed for lack of memory within the last 15 minutes.",
 );
-pub(super) const CPU_THROTTLED: Kind = Kind::new(
+const CPU_THROTTLED: Kind = Kind::new(
     "cpu-throttled",
     Severity::Warning,
     "A task has been held back by its CPU limit for most of the last 20 seconds or more.",
@@ -55,31 +52,6 @@ pub(super) const LIMIT_REACHED: Kind = Kind::new(
     Severity::Error,
     "Within the last five minutes, a running task has reached its limit of open files or processes.",
 );
-pub(super) const TASK_HUNG: Kind = Kind::new(
-    "task-hung",
-    Severity::Error,
-    "A running task does not respond to its clients, or one of its processes is stopped or stuck.",
-);
-pub(super) const CONNECTION_BLOCKED: Kind = Kind::new(
-    "connection-blocked",
-    Severity::Warning,
-    "A running task keeps trying to open a connection that a network policy denies.",
-);
-pub(super) const CONNECTIONS_FAILING: Kind = Kind::new(
-    "connections-failing",
-    Severity::Warning,
-    "The connections of a running task to other hosts keep being refused or timing out.",
-);
-pub(super) const JOB_BLOCKING: Kind = Kind::new(
-    "job-blocking",
-    Severity::Warning,
-    "A job that other services wait for has used almost no CPU time for 30 seconds or more.",
-);
-const JOB_IDLE: Kind = Kind::new(
-    "job-idle",
-    Severity::Note,
-    "A job that no service waits for has used almost no CPU time for 30 seconds or more.",
-);
 
 /// Reports each symptom once per service, for the first task that has it.
 pub struct Applications;
@@ -88,6 +60,7 @@ impl Check<View> for Applications {
     fn kinds(&self) -> &'static [Kind] {
         &[
             PORT_CLOSED,
+            PORT_IDLE,
             PROCESSES_OOM_KILLED,
             CPU_THROTTLED,
             MOUNT_FULL,
@@ -95,15 +68,10 @@ impl Check<View> for Applications {
             PEER_ON_OTHER_NETWORK,
             NAME_NOT_RESOLVED,
             LIMIT_REACHED,
-            TASK_HUNG,
-            CONNECTION_BLOCKED,
-            CONNECTIONS_FAILING,
-            JOB_BLOCKING,
-            JOB_IDLE,
         ]
     }
 
-    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+    fn check(&self, view: &View, now: UnixTime, report: &mut Report) {
         for service in view.all::<Service>() {
             let mut tasks: Vec<&Task> = view
                 .tasks_by_service(service.id())
@@ -113,40 +81,46 @@ impl Check<View> for Applications {
                 .collect();
             tasks.sort_by_key(|task| task.slot);
 
-            check_ports(view, service, &tasks, report);
+            check_ports(service, &tasks, now, report);
             check_memory(service, &tasks, report);
             check_cpu(service, &tasks, report);
             check_mounts(service, &tasks, report);
             check_network_mounts(service, &tasks, report);
             check_names(view, service, &tasks, report);
             check_limits(service, &tasks, report);
-            check_hangs(service, &tasks, report);
-            check_connections(view, service, &tasks, report);
-            check_job_progress(view, service, &tasks, report);
         }
     }
 }
 
-fn check_ports(view: &View, service: &Service, tasks: &[&Task], report: &mut Report) {
+fn check_ports(service: &Service, tasks: &[&Task], now: UnixTime, report: &mut Report) {
     let Some(closed) = service.closed_port(tasks.iter().copied()) else { return };
     let task = closed.task;
-    let mut cause = closed.to_string();
-    let mut remedy = closed.remedy();
 
     // A task with a socket has started, and has the wrong address or port. One without any may not
-    // have got that far. This problem hides its failing connections, so it must name them.
+    // have got that far.
+    let mut remedy = closed.remedy();
     if !remedy::has_tcp_socket(task) {
-        if let Some(failure) = describe_failing_connections(task) {
-            cause = format!("{cause}, and {failure}");
-            remedy = format!(
-                "it probably waits for another service: {}",
-                connections_remedy(view, service)
-            );
-        } else {
-            remedy = format!("{}, {remedy}", remedy::UNLESS_WAITING);
-        }
+        remedy = format!("{}, {remedy}", remedy::UNLESS_WAITING);
     }
-    report.add(&PORT_CLOSED, Object::of(service), cause, remedy).log_of(&task.id);
+
+    // RabbitMQ opens its ports one by one while it boots, and an FTP server opens its data ports
+    // only for a transfer. Neither is a fault.
+    let started_at = task.running_since.map_or(now, UnixTime::from);
+    let is_overdue = started_at + service.ready_timeout() <= now;
+    let kind = if is_overdue && is_unreachable(service, tasks) { PORT_CLOSED } else { PORT_IDLE };
+    report
+        .add(&kind, Object::of(service), closed.to_string(), remedy)
+        .log_of(&task.id)
+        .caused_by(&CRASH_LOOP, &service.id)
+        .caused_by(&UPDATE_PAUSED, &service.id);
+}
+
+/// Returns whether all of `tasks` reject a routed port, or every public port.
+fn is_unreachable(service: &Service, tasks: &[&Task]) -> bool {
+    let is_closed = |port: &ContainerPort| {
+        tasks.iter().all(|task| task.listening().is_some_and(|sockets| sockets.rejects(*port)))
+    };
+    service.routed_ports().iter().any(is_closed) || service.public_ports().iter().all(is_closed)
 }
 
 fn check_memory(service: &Service, tasks: &[&Task], report: &mut Report) {
@@ -221,7 +195,10 @@ fn check_names(view: &View, service: &Service, tasks: &[&Task], report: &mut Rep
         };
 
         let cause = format!("{} {}", task.slot_name(), lookup.describe());
-        report.add(&kind, Object::of(service), cause, lookup.remedy()).log_of(&task.id);
+        let entry = report.add(&kind, Object::of(service), cause, lookup.remedy()).log_of(&task.id);
+        if let Reason::NoReplicas(other) = lookup.reason {
+            entry.caused_by(&DEPENDENCY_WITHOUT_TASKS, &other.id);
+        }
         return;
     }
 }
@@ -233,126 +210,4 @@ fn check_limits(service: &Service, tasks: &[&Task], report: &mut Report) {
         report.add(&LIMIT_REACHED, Object::of(service), cause, remedy).log_of(&task.id);
         return;
     }
-}
-
-fn check_hangs(service: &Service, tasks: &[&Task], report: &mut Report) {
-    for task in tasks {
-        let Some(seen) = task.observations() else { continue };
-        let symptom = match seen.stalled_port {
-            _ if seen.process_blocked => {
-                "a process is stopped by a signal, or stuck in a system call".to_owned()
-            }
-            0 => continue,
-            port => format!("it listens on port {port}, but does not respond to requests"),
-        };
-
-        let name = task.slot_name();
-        let remedy = format!(
-            "look for a deadlock, or for a call that all its workers wait for, with 'swarmctl debug \
-             {name}'; 'swarmctl service restart {}' replaces the task",
-            service.name()
-        );
-        let cause = format!("{name} hangs: {symptom}");
-        report.add(&TASK_HUNG, Object::of(service), cause, remedy).log_of(&task.id);
-        return;
-    }
-}
-
-fn check_connections(view: &View, service: &Service, tasks: &[&Task], report: &mut Report) {
-    for task in tasks {
-        let Some(cause) = describe_failing_connections(task) else { continue };
-        if let Some((server, rule)) = find_blocked(view, service, task) {
-            let cause = format!("{} cannot connect to {server}: {}", task.slot_name(), rule.cause);
-            let remedy = format!("if it needs that connection, {}", rule.remedy);
-            report.add(&CONNECTION_BLOCKED, Object::of(service), cause, remedy);
-            return;
-        }
-
-        let remedy = connections_remedy(view, service);
-        report.add(&CONNECTIONS_FAILING, Object::of(service), cause, remedy).log_of(&task.id);
-        return;
-    }
-}
-
-fn describe_failing_connections(task: &Task) -> Option<String> {
-    let seen = task.observations().filter(|seen| seen.connections_failing)?;
-    let name = task.slot_name();
-    Some(match seen.silent_peer.as_str() {
-        "" => format!("the connections of {name} to another host keep being refused"),
-        peer => format!("the connections of {name} to {peer} time out"),
-    })
-}
-
-fn connections_remedy(view: &View, service: &Service) -> String {
-    format!(
-        "check the host and port that it connects to, and that the server listens on 0.0.0.0{}",
-        describe_servers(view, service)
-    )
-}
-
-fn check_job_progress(view: &View, service: &Service, tasks: &[&Task], report: &mut Report) {
-    // The command of `service run` may be a shell that waits for its user.
-    if !service.is_job() || service.is_one_off() {
-        return;
-    }
-
-    for task in tasks {
-        let Some(seen) = task.observations().filter(|seen| seen.idle) else { continue };
-
-        let name = task.slot_name();
-        let (symptom, remedy) = match seen.awaited_peer.parse::<SocketAddr>() {
-            Ok(address) => {
-                let server = describe_peer(view, task, address);
-                let remedy = format!(
-                    "unless {server} is working on a long request, look there for a lock or an \
-                     open transaction that the job waits for"
-                );
-                (format!("it waits for a response from {server}"), remedy)
-            }
-            Err(_) => {
-                let remedy =
-                    format!("see what it waits for in its log, or with 'swarmctl debug {name}'");
-                ("it uses almost no CPU time".to_owned(), remedy)
-            }
-        };
-
-        // Waiting may be what the job is for, so it is a fault only if it holds up a deployment.
-        let blocked = blocked_dependents(view, service);
-        let kind = if blocked.is_empty() { JOB_IDLE } else { JOB_BLOCKING };
-        let cause = format!("{name} is running, but shows no progress: {symptom}{blocked}");
-        report.add(&kind, Object::of(service), cause, remedy).log_of(&task.id);
-        return;
-    }
-}
-
-/// Returns `address` with the name of the service that has it on a network of `task`, if any.
-fn describe_peer(view: &View, task: &Task, address: SocketAddr) -> String {
-    let networks = task.networks.iter().map(|own| own.network_id.as_str()).collect();
-    match find_service_at(view, &networks, address.ip()) {
-        Some(service) => format!("{} ({address})", service.name()),
-        None => address.to_string(),
-    }
-}
-
-/// Returns a suffix with the sockets of the other services in the stack, which a wrong port or
-/// address can be compared with.
-fn describe_servers(view: &View, service: &Service) -> String {
-    let stack = stack_of(service);
-    if stack.is_empty() {
-        return String::new();
-    }
-
-    let mut servers = Vec::new();
-    for other in members::<Service>(view, stack).filter(|other| other.id != service.id) {
-        let Some(task) = other.newest_running_task(view.tasks_by_service(other.id())) else {
-            continue;
-        };
-        let sockets = task.listening().map(|sockets| sockets.describe());
-        let sockets = sockets.unwrap_or_else(|| "no fixed port that others can reach".to_owned());
-        servers.push(format!("; {} listens on {sockets}", other.name()));
-    }
-
-    servers.sort();
-    servers.truncate(MAX_LISTED_SERVERS);
-    servers.concat()
 }

@@ -196,7 +196,16 @@ async fn failing_slot_reports_last_error_and_retry_time() {
     let next = Task { consecutive_failures: 3, start_after: retry_at, ..next };
     let status = status(&replicated(RestartCondition::Any, 0), &[failed(), next]).await;
     assert!(status.degraded);
-    assert_eq!(status.errors, [TaskError { message: "exit 1 (3 times)".into(), retry_at }]);
+    let expected = TaskError { message: "exit 1 (3 times)".into(), retry_at, is_progress: false };
+    assert_eq!(status.errors, [expected]);
+}
+
+#[tokio::test]
+async fn wait_for_the_previous_task_is_progress() {
+    let stopping = task(1, TaskState::Running, TaskState::Shutdown);
+    let next = task(1, TaskState::Ready, TaskState::Ready);
+    let status = status(&replicated(RestartCondition::Any, 0), &[stopping, next]).await;
+    assert!(status.errors[0].is_progress, "{status:?}");
 }
 
 #[tokio::test]

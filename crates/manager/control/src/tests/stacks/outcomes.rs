@@ -415,9 +415,6 @@ fn observations_of_a_running_task_become_problems() {
                 unknown_names: vec!["web".into(), "nobody".into()],
                 unresponsive_mount: "/nas".into(),
                 open_files_limit: 24,
-                // The faults above explain these.
-                stalled_port: 80,
-                connections_failing: true,
                 ..TaskObservations::default()
             });
         });
@@ -435,31 +432,66 @@ fn observations_of_a_running_task_become_problems() {
 }
 
 #[test]
-fn remedy_for_a_closed_port_depends_on_how_far_the_task_has_got() {
+fn closed_port_is_a_fault_only_if_the_service_stays_unreachable() {
     run(async {
         let mut shop = Shop::new();
         let stack = shop_with(|stack| {
-            let ports = vec![PortConfig { target: 80, ..Default::default() }];
+            let ports = [80, 90].map(|target| PortConfig { target, ..Default::default() }).into();
             web(stack).endpoint = Some(EndpointSpec { ports, ..Default::default() });
         });
         deploy(&shop.context, stack).await.unwrap();
-        shop.advance(20).await;
+        shop.advance(1).await;
 
-        for (socket, connections_failing, expected) in [
-            (Some("127.0.0.1:80"), true, "make the application listen on 0.0.0.0:80 instead"),
-            (Some("0.0.0.0:81"), false, "correct the published port"),
-            (None, false, "unless its log shows that it waits for another service"),
-            (None, true, "it probably waits for another service: check the host and port"),
+        for (seconds, socket, code, remedy) in [
+            (20, Some("0.0.0.0:81"), "port-idle", "correct the published port"),
+            (120, Some("0.0.0.0:81"), "port-closed", "correct the published port"),
+            (1, Some("0.0.0.0:90"), "port-idle", "correct the published port"),
+            (1, Some("127.0.0.1:80"), "port-closed", "make the application listen on 0.0.0.0:80"),
+            (1, None, "port-closed", "unless its log shows that it waits for another service"),
         ] {
+            shop.advance(seconds).await;
             shop.world.edit::<Task>(&shop.running_task().id, |task| {
                 let addresses = socket.into_iter().map(String::from).collect();
                 let listening = Some(ListeningSockets { addresses, ..Default::default() });
                 task.status.as_mut().unwrap().observations =
-                    Some(TaskObservations { listening, connections_failing, ..Default::default() });
+                    Some(TaskObservations { listening, ..Default::default() });
             });
-            assert_eq!(shop.codes(), ["port-closed"]);
-            assert!(shop.problems()[0].remedy.starts_with(expected), "{:?}", shop.problems());
+            assert_eq!(shop.codes(), [code], "{socket:?}");
+            assert!(shop.problems()[0].remedy.starts_with(remedy), "{:?}", shop.problems());
         }
+    });
+}
+
+#[test]
+fn starting_task_is_no_problem_until_the_ready_timeout() {
+    run(async {
+        let mut shop = Shop::new();
+        deploy(&shop.context, shop_with(|_| {})).await.unwrap();
+        shop.world.run_passes();
+        shop.world.report_state(&shop.running_task().id, TaskState::Starting);
+        assert_eq!(shop.codes(), [""; 0]);
+
+        shop.world.now += Duration::from_secs(121);
+        assert_eq!(shop.codes(), ["service-degraded"]);
+    });
+}
+
+#[test]
+fn dependency_that_is_scaled_to_zero_is_named() {
+    run(async {
+        let mut shop = Shop::new();
+        let stack = shop_with(|stack| {
+            let dependency = Dependency { service: "shop_web".into(), ..Default::default() };
+            let client = ServiceSpec { depends_on: vec![dependency], ..spec("shop_client") };
+            stack.services.push(declare(client));
+        });
+        deploy(&shop.context, stack).await.unwrap();
+        shop.advance(60).await;
+        assert_eq!(shop.codes(), [""; 0]);
+
+        shop.scale_to_zero().await;
+        assert_eq!(shop.codes(), ["dependency-without-tasks"]);
+        assert!(shop.problems()[0].cause.ends_with("a dependency of shop_client"));
     });
 }
 
