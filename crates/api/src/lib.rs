@@ -83,6 +83,7 @@ pub mod sanitize;
 pub mod size;
 pub mod time;
 pub mod timestamp;
+pub mod warning;
 
 /// Code generated from `proto/api`.
 #[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]

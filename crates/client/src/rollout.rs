@@ -138,7 +138,7 @@ impl Waiter {
         &self.rollouts
     }
 
-    /// Returns a warning for each service that has converged, but does not listen on a port that it
+    /// Returns a warning for each changed service that has converged, but does not listen on a port that it
     /// publishes or routes to, or does not answer the request of its route.
     pub fn closed_port_warnings(&self) -> Vec<String> {
         let mut tasks_by_service: HashMap<&str, Vec<&Task>> = HashMap::new();
@@ -149,7 +149,8 @@ impl Waiter {
         let mut warnings = Vec::new();
         for rollout in self.rollouts.iter().filter(|entry| entry.progress.status == Status::Done) {
             let id = rollout.target.service_id.as_str();
-            if let Some(service) = self.cache.services.get(id)
+            if rollout.target.verify_stability
+                && let Some(service) = self.cache.services.get(id)
                 && let Some(tasks) = tasks_by_service.get(id)
             {
                 warnings.extend(service.port_warning(tasks));
@@ -177,11 +178,12 @@ impl Waiter {
         verifications
     }
 
-    /// Returns warnings about published ports that have another owner on a node. The response to
+    /// Returns warnings about the ports of changed services that have another owner. The response to
     /// the change lacks an owner that its node had not reported yet. Returns none if the managers
     /// do not respond, because the rollouts have their result regardless.
     pub async fn port_warnings(&self) -> Vec<String> {
-        let ids = self.rollouts.iter().map(|rollout| &rollout.target.service_id);
+        let changed = self.rollouts.iter().filter(|rollout| rollout.target.verify_stability);
+        let ids = changed.map(|rollout| &rollout.target.service_id);
         let services = ids.filter_map(|id| self.cache.services.get(id));
         let services: Vec<_> = services.filter(|service| !service.ports().is_empty()).collect();
         if services.is_empty() {

@@ -13,9 +13,11 @@ pub mod redraw;
 pub mod table;
 pub mod template;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
+use parking_lot::Mutex;
 use swarm_api::sanitize::escape_control;
 
 /// Prints a line to stdout, escaping control characters.
@@ -44,6 +46,23 @@ pub fn write_bytes(text: &[u8]) -> io::Result<()> {
 /// result.
 pub fn diagnostic(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", escape_control(&text.to_string()));
+}
+
+/// Prints a warning to stderr, with the prefix `warning:`.
+pub fn warning(text: impl Display) {
+    diagnostic(swarm_api::warning::with_prefix(&text.to_string()));
+}
+
+/// Prints warnings to stderr, with one line for each cause. Leaves out those that an earlier call
+/// has printed, because a deployment checks some conditions both before and after its wait.
+pub fn warnings(all: &[String]) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+    let mut new = all.to_vec();
+    new.retain(|text| PRINTED.lock().insert(text.clone()));
+    for text in swarm_api::warning::merge(&new) {
+        warning(text);
+    }
 }
 
 /// Shortens `text` to at most `max_chars` characters, of which the last is `…` if any were cut.

@@ -45,9 +45,7 @@ pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
     // An invalid reference is reported by the request that uses it.
     ImageRef::parse(image).ok()?;
     auth_for(image).await.unwrap_or_else(|error| {
-        output::diagnostic(format_args!(
-            "warning: continuing without registry credentials: {error:#}"
-        ));
+        output::warning(format_args!("continuing without registry credentials: {error:#}"));
         None
     })
 }

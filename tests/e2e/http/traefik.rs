@@ -132,7 +132,8 @@ fn protected_paths_never_reach_the_open_route(fixture: &Fixture) {
 
 fn deploys_the_same_file_and_hides_credentials(fixture: &Fixture) {
     fixture.ctl("service update -q --label-add a=b site_app");
-    assert!(fixture.ctl(DEPLOY).contains("router billing is disabled"));
+    let output = fixture.ctl(DEPLOY);
+    assert!(!output.contains("router billing is disabled"), "the warning is repeated: {output}");
     fixture.wait_response("/", &[], "get / http/1.1");
     fixture.ctl("client create --role viewer viewer");
     fixture.ctl("context import viewer viewer.dockercontext");

@@ -3,9 +3,11 @@
 //!
 //! Messages never contain a secret or the value of a variable defined outside the file.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::{Display, Formatter};
 use std::sync::Arc;
+
+use swarm_api::warning::count_services;
 
 /// A position in a source file. Lines and columns start at 1.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -93,11 +95,34 @@ impl From<Diagnostic> for ComposeErrors {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub errors: Vec<Diagnostic>,
+    /// The first warning of each cause.
     pub warnings: Vec<String>,
-    /// Index for deduplicating `warnings`, which can have 100,000 entries.
+    /// All warnings, of which there can be 100,000. One place can be visited several times.
     seen_warnings: HashSet<String>,
+    /// The occurrences of each cause, by the setting, such as `volumes`, and the message.
+    causes: HashMap<(String, String), Occurrences>,
     /// Names of unset variables, keyed by the position of the value that references them.
     pub unset_variables: HashMap<Position, Vec<String>>,
+}
+
+/// The places that have the same warning.
+#[derive(Debug, Default)]
+struct Occurrences {
+    /// Index of the first one in [`Report::warnings`].
+    index: usize,
+    count: usize,
+    services: BTreeSet<String>,
+}
+
+impl Occurrences {
+    /// Formats as `76 times in 2 services: db, web`.
+    fn describe(&self) -> String {
+        let names: Vec<&str> = self.services.iter().map(String::as_str).collect();
+        if names.is_empty() {
+            return format!("{} times", self.count);
+        }
+        format!("{} times in {}", self.count, count_services(&names))
+    }
 }
 
 impl Report {
@@ -112,20 +137,41 @@ impl Report {
         }
     }
 
-    /// Records a warning.
+    /// Records a warning. A repetition of a message for the same setting is only counted.
     pub fn warn(&mut self, position: &Position, path: &str, message: impl Display) {
         let position = Some(position.clone());
         let diagnostic =
             Diagnostic { position, path: path.to_owned(), message: message.to_string() };
         let warning = diagnostic.to_string();
-        if self.seen_warnings.insert(warning.clone()) {
+        if !self.seen_warnings.insert(warning.clone()) {
+            return;
+        }
+
+        // A path looks like `services.web.volumes.source`.
+        let mut segments = path.split('.');
+        let section = segments.next();
+        let service = segments.next().filter(|_| section == Some("services"));
+        let setting = segments.next().unwrap_or_default();
+
+        let occurrences = self.causes.entry((setting.to_owned(), diagnostic.message)).or_default();
+        if occurrences.count == 0 {
+            occurrences.index = self.warnings.len();
             self.warnings.push(warning);
         }
+        occurrences.count += 1;
+        occurrences.services.extend(service.map(str::to_owned));
     }
 
-    /// Returns `value` and the warnings, or fails if any errors were recorded.
-    pub fn finish<T>(self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
-        if self.errors.is_empty() { Ok((value, self.warnings)) } else { Err(self.into_errors()) }
+    /// Returns `value` and one warning for each cause, or fails if any errors were recorded.
+    pub fn finish<T>(mut self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
+        if !self.errors.is_empty() {
+            return Err(self.into_errors());
+        }
+
+        for occurrences in self.causes.values().filter(|occurrences| occurrences.count > 1) {
+            self.warnings[occurrences.index] += &format!(" ({})", occurrences.describe());
+        }
+        Ok((value, self.warnings))
     }
 
     /// Returns an error for each reference to an unset variable, instead of the errors that its

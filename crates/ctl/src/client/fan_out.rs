@@ -36,11 +36,11 @@ pub async fn query_all_nodes<T>(
     }
 
     for error in &errors {
-        output::diagnostic(format_args!("warning: {error:#}"));
+        output::warning(format_args!("{error:#}"));
     }
 
     for node in nodes.iter().filter(|node| !node.is_ready()) {
-        output::diagnostic(format_args!("warning: {}: node is down", node.hostname()));
+        output::warning(format_args!("{}: node is down", node.hostname()));
     }
     Ok(responses)
 }

@@ -98,8 +98,8 @@ impl EventsFlags {
             && swarm_api::time::to_nanos(&parse_since(requested, now)?) < complete_since
         {
             let time = rfc3339(Some(&swarm_api::time::from_nanos(complete_since)));
-            output::diagnostic(format_args!(
-                "warning: events before {time} are missing: managers keep the events of cluster \
+            output::warning(format_args!(
+                "events before {time} are missing: managers keep the events of cluster \
                  objects for up to seven days, and a node only its most recent other events"
             ));
         }

@@ -114,9 +114,7 @@ pub fn is_cron_job(service: &Service) -> bool {
 
 /// Prints manager warnings to stderr.
 pub fn print_warnings(warnings: &[String]) {
-    for warning in warnings {
-        output::diagnostic(warning);
-    }
+    output::warnings(warnings);
 }
 
 /// Splits a command line using shell quoting rules.

@@ -52,8 +52,8 @@ impl LoginFlags {
 
         let location = spawn_blocking(move || CredentialStore::open()?.store(&auth)).await??;
         if let StorageLocation::File(path) = location {
-            output::diagnostic(format_args!(
-                "warning: your password is stored unencrypted in {}; configure a credential \
+            output::warning(format_args!(
+                "your password is stored unencrypted in {}; configure a credential \
                  helper to remove this warning",
                 path.display()
             ));

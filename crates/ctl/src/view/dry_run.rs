@@ -23,9 +23,7 @@ pub async fn simulate_and_print(client: &Client, change: Change) -> Result<()> {
     let request = SimulateChangeRequest { change: Some(change), validate_only: false };
     let response = call!(client, simulate_change, request)?;
 
-    for warning in &response.warnings {
-        output::diagnostic(warning);
-    }
+    output::warnings(&response.warnings);
     Ok(output::multiline(&format_result(response))?)
 }
 

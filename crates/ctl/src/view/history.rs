@@ -21,7 +21,7 @@ pub async fn print_gaps(client: &Client, range: HistoryRange) {
     for event in response.into_inner().events.iter().rev().filter(|event| event.kind == "history") {
         let time = rfc3339(event.timestamp.as_ref());
         let reason = event.attributes.get("reason").map_or("", String::as_str);
-        output::diagnostic(format_args!("warning: records may be missing before {time}: {reason}"));
+        output::warning(format_args!("records may be missing before {time}: {reason}"));
     }
 }
 

@@ -92,9 +92,7 @@ async fn track_until_final(
             Ok(false) => {
                 let mut warnings = waiter.port_warnings().await;
                 warnings.extend(waiter.closed_port_warnings());
-                for warning in warnings {
-                    output::diagnostic(warning);
-                }
+                output::warnings(&warnings);
                 if !options.quiet {
                     for (name, evidence) in waiter.verifications() {
                         output::line(format_args!("{name}: {evidence}"))?;

@@ -16,13 +16,11 @@ pub async fn warn_for_drain(client: &Client, node: String) -> Result<()> {
 pub async fn warn_for_deployment(client: &Client, service_ids: Vec<String>) {
     let request = ListUnprotectedDataRequest { node: String::new(), service_ids };
     if let Err(error) = warn(client, request).await {
-        output::diagnostic(format_args!("warning: failed to check for image volumes: {error:#}"));
+        output::warning(format_args!("failed to check for image volumes: {error:#}"));
     }
 }
 
 async fn warn(client: &Client, request: ListUnprotectedDataRequest) -> Result<()> {
-    for warning in call!(client, list_unprotected_data, request)?.warnings {
-        output::diagnostic(format_args!("warning: {warning}"));
-    }
+    output::warnings(&call!(client, list_unprotected_data, request)?.warnings);
     Ok(())
 }

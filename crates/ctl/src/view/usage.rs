@@ -78,7 +78,7 @@ impl UsageFlags {
         let start_secs = end_secs - i64::try_from(window.as_secs()).unwrap_or(0);
         if history.complete_since.is_some_and(|complete| complete.seconds > start_secs + 1) {
             let time = rfc3339(history.complete_since.as_ref());
-            output::diagnostic(format_args!("warning: the history starts at {time}"));
+            output::warning(format_args!("the history starts at {time}"));
         }
         Ok(Usage { data, history: history.series, start_secs: Some(start_secs), end_secs })
     }

@@ -120,29 +120,9 @@ pub async fn batch_update(
         services.push(view.resolve::<Service>(reference)?.clone());
     }
 
-    let warnings = change_warnings(context, &before_request, &view, &services);
+    let warnings = warnings::for_change(context, &before_request, &view, &services);
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
-}
-
-/// Returns the warnings about `services`, which were written between `before` and `after`.
-fn change_warnings(
-    context: &ControlContext,
-    before: &View,
-    after: &View,
-    services: &[Service],
-) -> Vec<String> {
-    let mut warnings = volume_warnings::for_new_sharing(before, after);
-    for service in services {
-        warnings.extend(warnings::for_service(context, after, service));
-    }
-    for service in services {
-        warnings.extend(volume_warnings::for_change(context, before, service));
-    }
-    warnings.extend(services.iter().filter_map(|service| canary::warning(before, service)));
-    warnings
-        .extend(services.iter().filter_map(|service| warnings::update_downtime(before, service)));
-    warnings
 }
 
 /// Builds a new service, running the validation that does not require the store.

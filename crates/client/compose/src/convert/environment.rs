@@ -45,25 +45,16 @@ impl<'a> Converter<'a> {
                 self.report.errors.push(view.error("the variable is also set by a secret's x-env"));
             }
 
+            // A name without a value declares an optional setting, which may well be unset.
             let value = if entry.node.is_null() {
                 self.context.env.get(&entry.key).cloned()
             } else {
                 self.report.ok_or_record(view.string())
             };
-            match &value {
-                Some(value) => {
-                    if let Err(error) = template::check_value(value) {
-                        self.report.errors.push(view.error(error));
-                    }
-                }
-                None if entry.node.is_null() => {
-                    let message = format!(
-                        "variable {} is not set and is not passed to containers",
-                        entry.key
-                    );
-                    self.report.warn(&entry.position, &view.path, message);
-                }
-                None => {}
+            if let Some(value) = &value
+                && let Err(error) = template::check_value(value)
+            {
+                self.report.errors.push(view.error(error));
             }
 
             variables.insert(entry.key.clone(), value);

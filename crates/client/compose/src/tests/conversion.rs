@@ -259,6 +259,17 @@ fn warns_once_per_service_about_reduced_isolation() {
     assert_eq!(warnings("security_opt: [no-new-privileges]\nuserns_mode: private"), [""; 0]);
 }
 
+#[test]
+fn warns_once_for_each_cause_and_not_about_optional_variables() {
+    let text = "services:
+  web: {image: i, environment: [OPTIONAL], volumes: ['/a:/a:z', '/b:/b:z']}
+  db: {image: i, environment: {OPTIONAL: null}, volumes: ['/c:/c:z']}
+";
+    let warnings = load_text(text).unwrap().warnings;
+    let expected = "SELinux labeling is not supported (3 times in 2 services: db, web)";
+    assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
+}
+
 fn as_strings(values: Vec<&str>) -> Vec<String> {
     values.into_iter().map(str::to_owned).collect()
 }

@@ -21,7 +21,7 @@ impl LeaveFlags {
             into_local_response(client.node().leave(LeaveRequest { force: self.force }).await)?;
 
         if !response.warning.is_empty() {
-            output::diagnostic(format_args!("warning: {}", response.warning));
+            output::warning(&response.warning);
         }
         Ok(output::line("Node left the swarm.")?)
     }

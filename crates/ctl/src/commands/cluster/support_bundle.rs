@@ -150,7 +150,7 @@ async fn fetch(client: &Client, node: Option<&str>, section: Section) -> Result<
 /// worker.
 fn warn(subject: &str, reason: &impl std::fmt::Display) -> String {
     let line = format!("{subject}: not collected: {}", escape_single_line(&error_message(reason)));
-    output::diagnostic(format_args!("warning: {line}"));
+    output::warning(&line);
     line
 }
 

@@ -137,7 +137,7 @@ impl CreateFlags {
         };
 
         for warning in response.warnings {
-            output::diagnostic(format_args!("WARNING: {warning}"));
+            output::warning(warning);
         }
         Ok(response.id)
     }

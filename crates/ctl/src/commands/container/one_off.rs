@@ -190,6 +190,6 @@ async fn remove_job(client: &Client, job_id: &str) {
         anyhow::Ok(())
     };
     if let Err(error) = removal.await {
-        output::diagnostic(format_args!("warning: failed to remove job {job_id}: {error:#}"));
+        output::warning(format_args!("failed to remove job {job_id}: {error:#}"));
     }
 }

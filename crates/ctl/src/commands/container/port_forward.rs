@@ -153,8 +153,8 @@ impl Forwarder {
                 accepted = listener.accept(), if has_capacity => match accepted {
                     Ok((stream, _)) => connections.push(self.forward(stream, port)),
                     Err(error) => {
-                        output::diagnostic(format_args!(
-                            "warning: failed to accept connection: {error}"
+                        output::warning(format_args!(
+                            "failed to accept connection: {error}"
                         ));
                         sleep(ACCEPT_RETRY_DELAY).await;
                     }

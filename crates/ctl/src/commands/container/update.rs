@@ -40,7 +40,7 @@ impl UpdateFlags {
     async fn update(&self, client: &Client, name: &str, changes: &UpdateRequest) -> Result<()> {
         let container = self.node.find_container(client, name).await?;
         for warning in container.engine.update_container(&container.id, changes).await?.warnings {
-            output::diagnostic(format_args!("WARNING: {warning}"));
+            output::warning(warning);
         }
         Ok(())
     }

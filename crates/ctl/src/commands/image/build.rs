@@ -148,8 +148,8 @@ impl BuildFlags {
             let digest = push(&self.node.engine(client), name, progress).await?;
             signer.sign(&Terminal::new(progress), name, &digest).await.map_err(from_image_error)?;
             if signer.is_unavailable() {
-                output::diagnostic(format_args!(
-                    "warning: the image was not signed, because this node is not a manager: run \
+                output::warning(format_args!(
+                    "the image was not signed, because this node is not a manager: run \
                      'swarmctl image sign {name}@{digest}' on a manager"
                 ));
             }

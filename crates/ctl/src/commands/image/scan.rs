@@ -49,7 +49,7 @@ impl ScanFlags {
         self.print(&response.image, &report, outdated.as_ref())?;
 
         for warning in &report.warnings {
-            output::diagnostic(format_args!("warning: {warning}"));
+            output::warning(warning);
         }
 
         let failing = self.fail_on.map_or(0, |limit| count_from(&report.findings, limit));
@@ -58,7 +58,7 @@ impl ScanFlags {
             if self.fail_on.is_some() && failing == 0 && !self.allow_outdated_db {
                 bail!("{outdated}, or pass --allow-outdated-db");
             }
-            output::diagnostic(format_args!("warning: {outdated}"));
+            output::warning(outdated);
         }
 
         if let Some(limit) = self.fail_on

@@ -31,13 +31,13 @@ impl StatusFlags {
         Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(&self.list)?;
 
         if !status.docker_error.is_empty() {
-            output::diagnostic(format_args!(
-                "warning: stacks that have never moved may be missing: {}",
+            output::warning(format_args!(
+                "stacks that have never moved may be missing: {}",
                 escape_single_line(&status.docker_error)
             ));
         }
         for stack in status.stacks.iter().filter(|stack| !stack.changed_service.is_empty()) {
-            output::diagnostic(format_args!("warning: {}", describe_change(stack)));
+            output::warning(describe_change(stack));
         }
         Ok(())
     }

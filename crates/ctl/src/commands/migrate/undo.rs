@@ -29,7 +29,7 @@ impl UndoFlags {
         let request = UndoMigrationRequest { stacks: self.stacks, force: self.force };
         let response = call!(client.with_migration_timeout(), undo_migration, request)?;
         for warning in &response.warnings {
-            output::diagnostic(format_args!("warning: {}", escape_single_line(warning)));
+            output::warning(escape_single_line(warning));
         }
 
         if response.stacks.is_empty() {

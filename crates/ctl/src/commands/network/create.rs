@@ -154,7 +154,7 @@ impl CreateFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let created = self.node.engine(client).create_network(&self.to_request()?).await?;
         if !created.warning.is_empty() {
-            output::diagnostic(format_args!("warning: {}", created.warning));
+            output::warning(&created.warning);
         }
         Ok(output::line(created.id)?)
     }

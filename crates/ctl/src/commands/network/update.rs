@@ -70,7 +70,7 @@ impl UpdateFlags {
 
         let update = client.update_network(&self.network, |network| self.updated_spec(network));
         for warning in update.await.map_err(|error| client.convert_error(error))? {
-            output::diagnostic(format_args!("warning: {warning}"));
+            output::warning(warning);
         }
         Ok(output::line(self.network)?)
     }

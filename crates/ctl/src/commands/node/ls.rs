@@ -63,10 +63,10 @@ impl LsFlags {
         for node in &nodes {
             let name = node.trusted_name();
             for block in node.firewall_blocks() {
-                output::diagnostic(format_args!("warning: node {name}: {}", block.warning()));
+                output::warning(format_args!("node {name}: {}", block.warning()));
             }
             if let Some(error) = node.http_proxy_error() {
-                output::diagnostic(format_args!("warning: node {name}: HTTP proxy: {error}"));
+                output::warning(format_args!("node {name}: HTTP proxy: {error}"));
             }
         }
         Ok(())

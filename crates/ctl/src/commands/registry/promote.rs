@@ -115,8 +115,8 @@ async fn renew_signatures(client: &Client, source: &Location, copy: &Location) -
     let signers = match source.verify(client).await {
         // A cluster without keys can still copy images.
         Err(status) if status.code() == Code::InvalidArgument => {
-            output::diagnostic(
-                "warning: the signatures were copied but not verified, and those that name the \
+            output::warning(
+                "the signatures were copied but not verified, and those that name the \
                  source repository are not valid for the copy",
             );
             return Ok(());
@@ -138,8 +138,8 @@ fn warn_about_lost_signers(source: &VerifyImageResponse, copy: &VerifyImageRespo
     let keys = source.keys.iter().filter(|key| !copy.keys.contains(key));
     let identities = source.identities.iter().filter(|signer| !copy.identities.contains(signer));
     for signer in keys.map(|key| &key.name).chain(identities.map(|signer| &signer.subject)) {
-        output::diagnostic(format_args!(
-            "warning: the signature by {signer} names the source repository, and the cluster does \
+        output::warning(format_args!(
+            "the signature by {signer} names the source repository, and the cluster does \
              not have its private key: sign {} with 'swarmctl image sign --key FILE' or cosign",
             copy.pinned
         ));

@@ -63,7 +63,7 @@ pub fn print_result(action: &str, database: &ScanDatabase) -> Result<()> {
     let description = status::describe_database(database, now);
     output::line(format_args!("{action} vulnerability database ({description})"))?;
     if let Some(warning) = database.outdated_warning(now) {
-        output::diagnostic(format_args!("warning: {warning}"));
+        output::warning(warning);
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ impl ScanListFlags {
         Listing { columns, rows, quiet_field: "Service" }.print(&self.list)?;
 
         for warning in &response.warnings {
-            output::diagnostic(format_args!("warning: {warning}"));
+            output::warning(warning);
         }
         Ok(())
     }

@@ -75,11 +75,11 @@ impl SetupFlags {
             ));
             match db::update(client).await {
                 Ok(()) => return Ok(()),
-                Err(error) => output::diagnostic(format_args!("warning: {error:#}")),
+                Err(error) => output::warning(format_args!("{error:#}")),
             }
         }
 
-        output::diagnostic(format_args!("warning: {NO_DATABASE}"));
+        output::warning(NO_DATABASE);
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ impl StatusFlags {
             None => Some(NO_DATABASE.into()),
         };
         if let Some(warning) = warning {
-            output::diagnostic(format_args!("warning: {warning}"));
+            output::warning(warning);
         }
         Ok(())
     }

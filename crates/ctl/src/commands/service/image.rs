@@ -23,7 +23,7 @@ async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
 /// Returns the image that was found, with a warning if it is stale.
 fn accept(lookup: Lookup, image: &str) -> Option<PinnedImage> {
     if let Some(warning) = lookup.stale_image_warning(image) {
-        output::diagnostic(format_args!("{warning}"));
+        output::warning(warning);
     }
     lookup.into_image()
 }
@@ -50,17 +50,16 @@ pub async fn resolve_for_update(
     };
 
     if let Some(warning) = lookup.ok().and_then(|lookup| lookup.kept_image_warning(image)) {
-        output::diagnostic(format_args!("{warning}"));
+        output::warning(warning);
     }
     Ok(Some(current))
 }
 
-/// Prints Docker's warning for an image that could not be pinned.
-pub fn warn_unpinned(image: &str) {
-    output::diagnostic(format_args!(
-        "image {image} could not be accessed on a registry to record\nits digest. Each node will \
-         access {image} independently,\npossibly leading to different nodes running \
-         different\nversions of the image.\n"
+/// Warns about images that could not be pinned, separated by commas.
+pub fn warn_unpinned(images: &str) {
+    output::warning(format_args!(
+        "{images} could not be accessed on a registry to record a digest, so different nodes may \
+         run different versions"
     ));
 }
 

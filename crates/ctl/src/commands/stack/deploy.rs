@@ -140,8 +140,8 @@ impl DeployFlags {
                 other => other.into(),
             })?;
         print_warnings(&warnings);
-        for image in &unpinned {
-            warn_unpinned(image);
+        if !unpinned.is_empty() {
+            warn_unpinned(&Vec::from_iter(unpinned).join(", "));
         }
 
         if self.with_registry_auth {

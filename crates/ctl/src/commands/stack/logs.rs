@@ -67,9 +67,7 @@ fn should_read_logs(service: &Service, include_tty: bool) -> bool {
     let skip = has_tty(service) && !include_tty;
     if skip {
         let name = service.spec_name();
-        output::diagnostic(format_args!(
-            "warning: skipping {name}: logs of a TTY service require --raw"
-        ));
+        output::warning(format_args!("skipping {name}: logs of a TTY service require --raw"));
     }
     !skip
 }

@@ -81,7 +81,7 @@ async fn export(client: &Client, name: &str) -> Result<()> {
 async fn remove(client: &Client, name: &str) -> Result<()> {
     let response = call!(client, remove_trust_key, RemoveTrustKeyRequest { name: name.into() })?;
     for warning in response.warnings {
-        output::diagnostic(format_args!("warning: {warning}"));
+        output::warning(warning);
     }
     Ok(())
 }

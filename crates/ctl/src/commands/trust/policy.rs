@@ -56,6 +56,6 @@ async fn remove(client: &Client, prefix: &str) -> Result<()> {
 
 pub(super) fn print_warnings(warnings: &[String]) {
     for warning in warnings {
-        output::diagnostic(format_args!("warning: {warning}"));
+        output::warning(warning);
     }
 }

@@ -1,5 +1,8 @@
 //! Warnings for service specs that are valid but probably unintended. They are returned in the
 //! response and never cause rejection, because nodes and labels may change later.
+//!
+//! A condition gets a warning from the change that introduces it. Only a violation of the trust
+//! policy, and a condition that keeps the change from taking effect, get one from every change.
 
 use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
@@ -9,10 +12,43 @@ use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 use swarm_spec::runnable;
 
+use super::{canary, volume_warnings};
 use crate::context::ControlContext;
 
-/// Returns all warnings for the service.
-pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> Vec<String> {
+/// Returns the warnings about `services`, which were written between `before` and `after`.
+pub fn for_change<'a>(
+    context: &ControlContext,
+    before: &View,
+    after: &View,
+    services: impl IntoIterator<Item = &'a Service>,
+) -> Vec<String> {
+    let mut warnings = volume_warnings::for_new_sharing(before, after);
+    for service in services {
+        let mut own = obstacles(after, service);
+        own.extend(conditions(context, after, service));
+        own.extend(update_downtime(before, service));
+        own.extend(canary::warning(before, service));
+        let mut all = name_service(service, &own);
+        all.extend(volume_warnings::for_change(context, before, service));
+
+        // Writing the old service again would change nothing, so its warnings are those about the
+        // conditions that already exist.
+        if let Some(old) = before.get::<Service>(service.id()) {
+            let mut known = volume_warnings::for_change(context, before, old);
+            known.extend(name_service(old, &conditions(context, before, old)));
+            all.retain(|text| !known.contains(text));
+        }
+        warnings.extend(all);
+    }
+    warnings
+}
+
+fn name_service(service: &Service, warnings: &[String]) -> Vec<String> {
+    warnings.iter().map(|text| warning::about_service(service.name(), text)).collect()
+}
+
+/// Returns the warnings that every change of the service repeats.
+fn obstacles(view: &View, service: &Service) -> Vec<String> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
     let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
@@ -22,6 +58,29 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
         warnings.push(format!("{error}: tasks will be rejected"));
     }
     warnings.extend(down_nodes(view, service));
+    warnings.extend(trust_violations(view, service));
+    warnings.extend(super::ports::daemon_port_warning(view, service));
+
+    // During a handover, Docker is expected to have the ports.
+    let is_handover =
+        view.cluster().is_some_and(|cluster| cluster.port_handovers.contains_key(service.name()));
+    if !ports.is_empty() && !is_handover {
+        let nodes: Vec<&Node> = view.all::<Node>().collect();
+        warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
+    }
+    if !ports.is_empty() {
+        warnings.extend(blocked_forwarding(view));
+    }
+    warnings
+}
+
+/// Returns the warnings that only the change that introduces them gets.
+fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<String> {
+    let Some(task) = service.task_spec() else { return Vec::new() };
+    let placement = task.placement.clone().unwrap_or_default();
+    let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
+
+    let mut warnings = Vec::new();
     for preference in &placement.preferences {
         warnings.extend(ineffective_spread(view, &preference.spread));
     }
@@ -31,22 +90,10 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
         warnings.push("ports without a target port are not published".to_owned());
     }
 
-    warnings.extend(trust_violations(view, service));
     warnings.extend(super::network_policy::warnings(view, service));
 
     for check in context.write_checks.iter() {
         warnings.extend(check.service_warnings(view, service));
-    }
-
-    warnings.extend(super::ports::daemon_port_warning(view, service));
-    if !ports.is_empty() {
-        // During a handover, Docker is expected to have the ports.
-        let cluster = view.cluster();
-        if !cluster.is_some_and(|cluster| cluster.port_handovers.contains_key(service.name())) {
-            let nodes: Vec<&Node> = view.all::<Node>().collect();
-            warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
-        }
-        warnings.extend(blocked_forwarding(view));
     }
     warnings
 }
@@ -54,7 +101,7 @@ pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> 
 /// Warns if an update adds a route to a service whose updates interrupt requests: it has a single
 /// replica and stops it first, although the old and the new task could run at the same time.
 /// `before` is the state that preceded the update.
-pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
+fn update_downtime(before: &View, service: &Service) -> Option<String> {
     let old = before.get::<Service>(service.id())?.spec.as_ref()?;
     let new = service.spec.as_ref()?;
 
@@ -107,7 +154,7 @@ pub fn down_nodes(view: &View, service: &Service) -> Option<String> {
 pub fn trust_violations(view: &View, service: &Service) -> Vec<String> {
     let evaluator = view.cluster().and_then(Cluster::trust_evaluator);
     let violations = evaluator.into_iter().flat_map(|policy| policy.service_violations(service));
-    violations.map(|violation| format!("warning: {violation}")).collect()
+    violations.map(|violation| violation.to_string()).collect()
 }
 
 /// Warns about nodes whose firewall drops the traffic to published ports.

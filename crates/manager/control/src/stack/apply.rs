@@ -175,15 +175,9 @@ fn add_service_warnings(
     result: &mut StackResult,
 ) {
     let StackResult { services, warnings, .. } = result;
-    warnings.extend(service::volume_warnings::for_new_sharing(before, after));
-
-    for applied in services.iter().filter(|service| service.action.is_some()) {
-        let Some(stored) = after.get::<Service>(Id::new(&applied.id)) else { continue };
-        warnings.extend(service::warnings::for_service(context, after, stored));
-        warnings.extend(service::warnings::update_downtime(before, stored));
-        warnings.extend(service::canary::warning(before, stored));
-        warnings.extend(service::volume_warnings::for_change(context, before, stored));
-    }
+    let changed = services.iter().filter(|service| service.action.is_some());
+    let stored = changed.filter_map(|service| after.get::<Service>(Id::new(&service.id)));
+    warnings.extend(service::warnings::for_change(context, before, after, stored));
 }
 
 /// Writes the declared objects. Services come last, because they refer to the others.

@@ -184,7 +184,7 @@ async fn worker_ports_do_not_block_service_updates() {
     let _session = fixture.register(ATTACKER, description).await.unwrap();
     for port in [443, 5000] {
         let warnings = fixture.publish_port(port).await.unwrap();
-        assert!(warnings.iter().any(|text| text.starts_with("node w2 uses port")), "{warnings:?}");
+        assert!(warnings.iter().any(|text| text.contains("node w2 uses port")), "{warnings:?}");
     }
     // A port that a manager uses is rejected only if the update adds it; 8080 is already published.
     let description =

@@ -90,9 +90,7 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     }
     print_summary(&prepared)?;
     if prepared.facts.membership.is_some() && flags.spec.has_changes() {
-        output::diagnostic(
-            "warning: the cluster options were not applied: set them with 'swarmctl update'",
-        );
+        output::warning("the cluster options were not applied: set them with 'swarmctl update'");
     }
     flags.print_port_note(&prepared.client).await
 }

@@ -19,7 +19,7 @@ pub fn write(dir: &Path, stacks: &[StackPlan]) -> Result<Vec<PathBuf>> {
     for stack in stacks {
         if stack.compose_file.is_empty() {
             let name = escape_single_line(&stack.name);
-            output::diagnostic(format_args!("warning: the plan has no Compose file for {name}"));
+            output::warning(format_args!("the plan has no Compose file for {name}"));
         } else {
             files.push((dir.join(file_name(&stack.name)?), &stack.compose_file));
         }

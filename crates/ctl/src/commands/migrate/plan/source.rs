@@ -55,8 +55,8 @@ impl Source {
         let mut assessment = assess(&snapshot, &Target { choices, ..Target::default() });
         if let Err(error) = measure_volumes(&docker, &mut assessment.stacks).await {
             let error = error.to_string();
-            output::diagnostic(format_args!(
-                "warning: failed to measure the volumes: {}",
+            output::warning(format_args!(
+                "failed to measure the volumes: {}",
                 escape_single_line(&error)
             ));
         }

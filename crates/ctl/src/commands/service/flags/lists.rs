@@ -35,7 +35,7 @@ pub fn read_env_file(path: &str) -> Result<Vec<String>> {
         .with_context(|| path.to_owned())?;
 
     for warning in file.warnings {
-        crate::output::diagnostic(format_args!("{path}: {warning}"));
+        crate::output::warning(format_args!("{path}: {warning}"));
     }
     Ok(file.variables.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
 }

@@ -152,7 +152,7 @@ impl LogReader<'_> {
                 self.lines.push(part, Instant::now());
             }
             for read_error in message.read_errors {
-                output::diagnostic(format_args!("warning: incomplete log: {read_error}"));
+                output::warning(format_args!("incomplete log: {read_error}"));
             }
 
             while let Some(line) = self.next_printable_line() {

@@ -234,6 +234,26 @@ fn global_release_skips_a_node_that_is_down_and_names_it() {
 }
 
 #[test]
+fn only_the_release_that_introduces_a_condition_warns_about_it() {
+    run(async {
+        let shop = Shop::new();
+        for (image, expected) in [("app:1", 2), ("app:2", 1)] {
+            let stack = shop_with(|stack| {
+                container(web(stack)).image = image.into();
+                let placement = web(stack).task.as_mut().unwrap().placement.get_or_insert_default();
+                placement.constraints = vec!["node.labels.disk==ssd".into()];
+                placement.preferences =
+                    vec![PlacementPreference { spread: "node.labels.az".into() }];
+            });
+
+            let warnings = deploy(&shop.context, stack).await.unwrap().warnings;
+            assert_eq!(warnings.len(), expected, "{warnings:?}");
+            assert!(warnings[0].starts_with("service shop_web: no node satisfies"), "{warnings:?}");
+        }
+    });
+}
+
+#[test]
 fn last_success_is_retained() {
     run(async {
         let mut shop = Shop::new();
