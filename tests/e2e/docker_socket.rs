@@ -123,15 +123,14 @@ fn container_access_level_applies_to_any_socket_path() {
             assert!(has_status, "{access}: {line}: {response}");
         }
     }
-    // Read-only clients can list processes, so environment variables, which may contain secrets,
-    // must be omitted.
+    // A process list omits the environment variables, which may contain secrets.
     let containers = send_as("full", "GET /containers/json");
     let id = containers
         .split("\"Id\":\"")
         .nth(1)
         .and_then(|rest| rest.get(..64))
         .expect("response should contain an ID");
-    let processes = send_as("read-only", &format!("GET /containers/{id}/top?ps_args=auxe"));
+    let processes = send_as("full", &format!("GET /containers/{id}/top?ps_args=auxe"));
     assert!(processes.contains("sleep") && !processes.contains("hidden"), "{processes}");
 }
 

@@ -1,5 +1,5 @@
 //! Data that must be hidden from viewers, operators and the read-only socket: build secrets, volume
-//! credentials, and the environment, command line and logs of standalone containers.
+//! credentials, data from inside a container, and the logs of standalone containers.
 
 use std::process::{Command, Stdio};
 
@@ -132,6 +132,103 @@ fn standalone_container_details_are_hidden_from_restricted_clients() {
     assert!(fixture.ctl("ops", "logs db").failure().contains("only admins"));
 }
 
+/// Starts the service `bank_db`, and returns the ID of its container. [`MARKER`] is in a secret, in
+/// the arguments of a process, in a file name, in the output of the health check, and in the
+/// variables and the command of the image.
+fn start_service_with_secrets(fixture: &Fixture) -> String {
+    let dockerfile = format!(
+        "FROM busybox\nENV LICENSE={MARKER}\nHEALTHCHECK --interval=1s CMD cat /run/secrets/bank_key\n\
+         CMD true {MARKER}; key=$(cat /run/secrets/bank_key); touch /$key; \
+         exec httpd -f -p 8080 -r $key\n"
+    );
+    let context = fixture.home.path().join("bank");
+    std::fs::create_dir(&context).expect("failed to create the build context");
+    std::fs::write(context.join("Dockerfile"), dockerfile).expect("failed to write the Dockerfile");
+
+    let label = "--label com.docker.stack.namespace=bank";
+    let create = format!(
+        "swarmctl build -t bank/db bank && echo {MARKER} | swarmctl secret create {label} bank_key - \
+         && swarmctl service create -d --name bank_db {label} --secret bank_key -e TIER=data \
+         --stop-signal KILL bank/db"
+    );
+    fixture.shell(&create).ok();
+    fixture.cluster.wait_running("m1", "bank_db", 1);
+    fixture.shell("swarmctl ps -q --no-trunc").ok()
+}
+
+#[test]
+#[ignore = "needs root, ps"]
+fn data_from_inside_a_container_needs_the_right_to_exec() {
+    let fixture = Fixture::new();
+    fixture.create_client("viewer", "--role viewer");
+    fixture.create_client("shop", "--role operator --stack shop");
+    fixture.create_client("bank", "--role operator --stack bank");
+    let id = start_service_with_secrets(&fixture);
+
+    for command in ["top", "diff", "inspect"] {
+        let output = fixture.ctl("bank", &format!("container {command} {id}")).ok();
+        assert!(output.contains(MARKER), "{command}: {output}");
+    }
+    let options = "-e -ww --sort pid -o lstart,uid,c,c,c,pid,args";
+    let error = fixture.ctl("bank", &format!("container top {id} {options}")).failure();
+    assert!(error.contains("only admins can pass options"), "{error}");
+
+    assert_routes_hide_marker(&fixture, &id);
+    for client in ["viewer", "shop"] {
+        assert_commands_hide_marker(&fixture, client, &id);
+    }
+
+    let inspect = fixture.read_only.get(&format!("/containers/{id}/json")).unwrap().body;
+    assert!(inspect["Config"]["Env"].to_string().contains("TIER=data"), "{inspect}");
+    assert_eq!(inspect["State"]["Health"]["Status"], "healthy");
+}
+
+/// Requests every route of the Docker API that is open to viewers, except for those of plugins and
+/// of single configs and volumes. `id` is the container of `bank_db`.
+fn assert_routes_hide_marker(fixture: &Fixture, id: &str) {
+    let tasks = fixture.admin.get("/tasks").expect("failed to list tasks").body;
+    let task = tasks[0]["ID"].as_str().expect("the service should have a task");
+    let allowed = format!(
+        "/_ping /version /info /system/df {events} /containers/json?all=1 /containers/{id}/json \
+         /containers/{id}/logs?stdout=1&stderr=1 /containers/{id}/stats?stream=0 /images/json \
+         /images/bank/db/json /networks /networks/ingress /volumes /nodes /nodes/m1 /configs \
+         /secrets /secrets/bank_key /services /services/bank_db /tasks /tasks/{task} \
+         /services/bank_db/logs?stdout=1&stderr=1 /tasks/{task}/logs?stdout=1&stderr=1",
+        events = past_events_path()
+    );
+    let denied = format!("/containers/{id}/top /containers/{id}/changes /images/bank/db/history");
+
+    for (paths, status) in [(allowed, 200), (denied, 403)] {
+        for path in paths.split(' ') {
+            let response = fixture.read_only.get_raw(path).expect("request failed");
+            assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{path}: {response}");
+            assert!(!response.contains(MARKER), "{path}: {response}");
+        }
+    }
+}
+
+/// Runs the commands that show a service or its container, as a client without rights in `bank`.
+fn assert_commands_hide_marker(fixture: &Fixture, client: &str, id: &str) {
+    for line in [
+        format!("container inspect {id}").as_str(),
+        "ps --no-trunc",
+        "image inspect bank/db",
+        "secret inspect bank_key",
+        "service inspect bank_db",
+        "service ps --no-trunc bank_db",
+        "service logs bank_db",
+        "system df -v",
+    ] {
+        let output = fixture.ctl(client, line).ok();
+        assert!(!output.contains(MARKER), "{client}: {line}: {output}");
+    }
+
+    for command in ["top", "diff"] {
+        let error = fixture.ctl(client, &format!("container {command} {id}")).failure();
+        assert!(error.contains("not allowed") || error.contains("not permitted"), "{error}");
+    }
+}
+
 #[test]
 #[ignore = "needs root"]
 fn volume_credentials_are_redacted_and_survive_operator_update() {
@@ -174,7 +271,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
 }
 
 #[test]
-#[ignore = "needs root, ps"]
+#[ignore = "needs root"]
 fn read_only_restriction_applies_to_forwarded_requests() {
     let cluster = Cluster::with_busybox(1, 1);
     let mount = "--mount type=bind,source=/var/run/docker.sock,target=/docker.sock";
@@ -189,6 +286,7 @@ fn read_only_restriction_applies_to_forwarded_requests() {
     let read_only = Docker::new(socket.as_ref());
     let task = read_only.get(r#"/tasks?filters={"service":["web"]}"#).unwrap().body;
     let id = task[0]["Status"]["ContainerStatus"]["ContainerID"].as_str().unwrap();
-    let top = |args: &str| read_only.get(&format!("/containers/{id}/top?ps_args={args}")).unwrap();
-    assert_eq!((top("-ef").status, top("-eo ppid=PID").status), (200, 403));
+    let inspect = read_only.get(&format!("/containers/{id}/json")).unwrap().body;
+    assert_eq!(inspect["State"]["Running"], true);
+    assert_eq!(inspect["Path"], "");
 }

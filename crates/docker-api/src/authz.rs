@@ -23,6 +23,19 @@ impl Api {
         }
     }
 
+    /// Returns whether the caller may run commands in the container. Such a caller can read
+    /// everything in the container anyway, so nothing from inside it needs to be hidden.
+    pub fn may_exec(&self, container: &ContainerState) -> bool {
+        if self.is_read_only() {
+            return false;
+        }
+
+        match self.user().filter(|user| !user.is_admin()) {
+            Some(operator) => self.check_container_access(operator, &container.id).is_ok(),
+            None => true,
+        }
+    }
+
     /// Returns a container and its task if `user` is allowed to restart its service.
     fn authorized_task(&self, user: &User, container: &str) -> Result<(ContainerState, Arc<Task>)> {
         let state = self

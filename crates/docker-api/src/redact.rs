@@ -1,10 +1,12 @@
 //! Redacts a node's containers, images and events for restricted callers (read-only clients and
 //! operators).
 //!
-//! Build containers are hidden. Standalone containers belong to admins: their names, labels,
-//! networks, state and statistics are visible, because proxies and monitoring need them, but their
-//! environment, command line, logs and files are not. Task containers expose only information that
-//! is already in the service spec. For volume options, see [`swarm_spec::volume_credentials`].
+//! Data from inside a container needs the right to `exec` into it ([`Api::may_exec`]): the command
+//! line, the variables of the image, and the log of the health check. Names, labels, networks, state
+//! and statistics are visible, because proxies and monitoring need them. So are the logs of a task,
+//! and the variables that its service's spec sets.
+//!
+//! Build containers are hidden. For volume options, see [`swarm_spec::volume_credentials`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,23 +29,35 @@ impl Api {
         !(self.is_restricted() && container.is_build())
     }
 
-    /// Returns whether the caller may read the container's environment, command line, logs and file
-    /// names.
-    pub fn can_see_details(&self, container: &ContainerState) -> bool {
-        !self.is_restricted() || container.owner() == Owner::Task
-    }
-
-    /// Returns a 403 error unless [`Api::can_see_details`] is true.
-    pub fn ensure_can_see_details(&self, container: &ContainerState) -> Result<()> {
-        if self.can_see_details(container) {
+    /// Returns a 403 error if a restricted caller asks for the logs of a standalone container.
+    pub fn ensure_can_read_logs(&self, container: &ContainerState) -> Result<()> {
+        if !self.is_restricted() || container.owner() == Owner::Task {
             return Ok(());
         }
 
         let name = &container.name;
-        let message = format!(
-            "only admins can read the logs, processes and files of standalone container {name}"
-        );
+        let message = format!("only admins can read the logs of standalone container {name}");
         Err(Error::new(StatusCode::FORBIDDEN, message))
+    }
+
+    /// Removes what the caller may not see from the inspect response of `container`.
+    pub fn redact_inspect(&self, container: &ContainerState, inspect: &mut ContainerInspect) {
+        if !self.is_restricted() {
+            return;
+        }
+
+        if container.owner() != Owner::Task {
+            remove_contents(inspect);
+            remove_mounts_and_log_options(inspect);
+            return;
+        }
+
+        task_inspect(inspect);
+        if !self.may_exec(container) {
+            remove_contents(inspect);
+            // Proxies such as nginx-proxy read their settings from the variables of a service.
+            inspect.config.env.clone_from(&container.spec().env);
+        }
     }
 
     /// Lists the containers on this node that are visible to the caller.
@@ -54,8 +68,8 @@ impl Api {
     }
 }
 
-/// Redacts the inspect response of a standalone container.
-pub fn container_inspect(inspect: &mut ContainerInspect) {
+/// Removes the fields that can come from the container's image or from its processes.
+fn remove_contents(inspect: &mut ContainerInspect) {
     let ContainerInspect { config, state, .. } = inspect;
     config.env = Vec::new();
     config.cmd = None;
@@ -71,7 +85,10 @@ pub fn container_inspect(inspect: &mut ContainerInspect) {
     if let Some(health) = &mut state.health {
         health.log.clear();
     }
+}
 
+/// Removes the settings of a standalone container that can hold credentials.
+fn remove_mounts_and_log_options(inspect: &mut ContainerInspect) {
     // Mounts and log options are stored as sent by the client, so keys that hold credentials may
     // have any capitalization. Remove them entirely. The top-level `Mounts` has no options and is
     // not redacted.
@@ -83,7 +100,7 @@ pub fn container_inspect(inspect: &mut ContainerInspect) {
 }
 
 /// Removes the volume driver options and the log credentials of a task container.
-pub fn task_inspect(inspect: &mut ContainerInspect) {
+fn task_inspect(inspect: &mut ContainerInspect) {
     if let Some(config) = inspect.host_config.pointer_mut("/LogConfig/Config") {
         let mut options: BTreeMap<String, String> =
             serde_json::from_value(config.take()).unwrap_or_default();

@@ -44,7 +44,6 @@ use crate::legacy_fields;
 use crate::list;
 use crate::logs::{LogFormat, LogQuery, details_prefix};
 use crate::query::Query;
-use crate::redact;
 use crate::route::Path;
 use crate::version::Version;
 
@@ -297,11 +296,7 @@ pub async fn inspect(
             response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
         }
 
-        if !api.can_see_details(&container) {
-            redact::container_inspect(&mut response);
-        } else if api.is_restricted() {
-            redact::task_inspect(&mut response);
-        }
+        api.redact_inspect(&container, &mut response);
 
         if let Some(size) = sizes.get(&container) {
             response.size_rw = Some(size.writable_layer);
@@ -324,7 +319,7 @@ pub async fn logs(
 ) -> Result<Response> {
     let params = LogQuery::parse(&query)?;
     let container = find(&api, &id)?;
-    api.ensure_can_see_details(&container)?;
+    api.ensure_can_read_logs(&container)?;
     if container.spec().log.max_size == 0 {
         let message = "configured logging driver does not support reading";
         return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));

@@ -67,10 +67,10 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/containers/**" => lifecycle::remove_link,
         Admin, Audited("remove_link", Path("link")), ContainerNode;
     GET "/containers/**/json" => containers::inspect, Viewer, ReadOnly, ContainerNode;
-    GET "/containers/*/changes" => archive::changes, Viewer, ReadOnly, ContainerNode;
+    GET "/containers/*/changes" => archive::changes, Operator(Contents), ReadOnly, ContainerNode;
     GET "/containers/*/logs" => containers::logs, Viewer, ReadOnly, ContainerNode;
     GET "/containers/*/stats" => stats::stats, Viewer, ReadOnly, ContainerNode;
-    GET "/containers/*/top" => stats::top, Viewer, ReadOnly, ContainerNode;
+    GET "/containers/*/top" => stats::top, Operator(Contents), ReadOnly, ContainerNode;
     POST "/containers/*/wait" => wait::wait, Operator(Lifecycle), ReadOnly, ContainerNode;
     POST "/containers/*/kill" => lifecycle::kill,
         Operator(Lifecycle), Audited("kill", Container), ContainerNode;

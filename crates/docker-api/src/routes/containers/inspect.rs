@@ -29,7 +29,7 @@ pub fn summary(
     size: Option<&Size>,
     now: i64,
 ) -> ContainerSummary {
-    let args = if api.can_see_details(container) { &container.plan().args[..] } else { &[] };
+    let args = if api.may_exec(container) { &container.plan().args[..] } else { &[] };
     let state = net_state.container_state(container);
     let networks = net_state.networks(container);
 

@@ -38,7 +38,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for `ps`, long enough for a busy host.
 const PS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Unassigned UID for running `ps`, so that it cannot read process environments regardless of its
-/// arguments. Environments may contain secrets, and read-only clients can call this endpoint.
+/// arguments. Environments may contain secrets.
 const UNUSED_UID: u32 = u32::MAX - 1;
 /// The kernel reports host CPU time in ticks of 1/100 second.
 const NANOS_PER_TICK: u64 = 10_000_000;
@@ -216,25 +216,23 @@ pub async fn top(
     query: Query,
 ) -> Result<Json<ProcessList>> {
     let container = find(&api, &id)?;
-    api.ensure_can_see_details(&container)?;
     if container.phase != Phase::Running {
         let message = format!("container {} is not running", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
 
-    let pids = api.engine().processes(&container.id).await?;
+    // `ps` sees all processes of the host, and its options can defeat any filter of its output. For
+    // example, `-o lstart,uid,pid` shifts the columns, because `lstart` prints five words.
     let args = match query.get("ps_args") {
         "" => "-ef",
+        _ if api.is_restricted() => {
+            let message = "only admins can pass options to ps: run top without options";
+            return Err(Error::new(StatusCode::FORBIDDEN, message));
+        }
         args => args,
     };
 
-    // Output rows are filtered by the column titled PID. Giving that title to another column
-    // (`-o uid=PID`) would reveal processes outside the container.
-    if api.is_restricted() && args.contains('=') {
-        let message = "only admins can rename columns in ps_args";
-        return Err(Error::new(StatusCode::FORBIDDEN, message));
-    }
-
+    let pids = api.engine().processes(&container.id).await?;
     let list = list_processes(args, &pids).await.map_err(|error| {
         Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("ps {args} failed: {error}"))
     })?;

@@ -31,8 +31,8 @@ fn only_listed_routes_are_open_to_viewers() {
     let expected = expand(&[
         "OPTIONS **",
         "GET /_ping /version /info /events /system/df /plugins /plugins/**/json",
-        "GET /containers/json /containers/**/json /containers/*/changes /containers/*/logs",
-        "GET /containers/*/stats /containers/*/top /images/json /images/**/json",
+        "GET /containers/json /containers/**/json /containers/*/logs",
+        "GET /containers/*/stats /images/json /images/**/json",
         "GET /networks /networks/ /networks/* /volumes /volumes/* /nodes /nodes/*",
         "GET /configs /configs/* /secrets /secrets/*",
         "GET /services /services/* /services/*/logs /tasks /tasks/* /tasks/*/logs",
@@ -53,6 +53,7 @@ fn only_listed_routes_are_open_to_operators() {
         ["POST /containers/*/kill /containers/*/restart /containers/*/stop /containers/*/wait"];
     let contents = [
         "GET /containers/*/archive /containers/*/export /containers/*/attach/ws",
+        "GET /containers/*/changes /containers/*/top",
         "HEAD /containers/*/archive",
         "PUT /containers/*/archive",
         "POST /containers/*/attach /containers/*/exec /containers/*/resize",

@@ -1,13 +1,16 @@
 //! Authorization matrix: every RPC against every kind of caller, through the production routes.
 
 use http_body_util::{BodyExt, Full};
+use prost::Message;
 use swarm_access::authorize::{RequiredRole, required_role};
 use swarm_api::time::UnixTime;
 use swarm_ca::Caller;
+use swarm_control::testing::stacks::{container, shop_with, web};
+use swarm_rpc::control_client::ControlClient;
 use tonic::body::Body;
 use tonic::codegen::{Bytes, http};
 use tonic::service::Routes;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 use tower::ServiceExt;
 
 use super::*;
@@ -88,27 +91,45 @@ async fn add_callers(manager: &Manager) {
 
 /// Sends an empty message to `path`. Returns the status, or `None` if the stream remains open.
 pub(super) async fn call(routes: &Routes, path: &str, caller: &Caller) -> Option<Status> {
+    send(routes, path, caller, &[]).await.0
+}
+
+/// Sends an encoded message to `path`. Returns the status as [`call`] does, and the response body.
+async fn send(
+    routes: &Routes,
+    path: &str,
+    caller: &Caller,
+    message: &[u8],
+) -> (Option<Status>, Vec<u8>) {
+    // A gRPC frame starts with a compression flag and the length of its message.
+    let mut frame = vec![0u8];
+    frame.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
+    frame.extend(message);
+
     let mut request = http::Request::post(format!("http://manager{path}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
-        .body(Body::new(Full::new(Bytes::from_static(&[0; 5]))))
+        .body(Body::new(Full::new(Bytes::from(frame))))
         .unwrap();
     request.extensions_mut().insert(caller.clone());
     let response = routes.clone().oneshot(request).await.unwrap();
     if let Some(status) = Status::from_header_map(response.headers()) {
-        return Some(status);
+        return (Some(status), Vec::new());
     }
+
     let mut body = response.into_body();
-    loop {
-        let frame = tokio::time::timeout(STREAM_TIMEOUT, body.frame()).await.ok()??;
-        match frame {
-            Err(status) => return Some(status),
-            Ok(frame) if frame.is_trailers() => {
-                return Status::from_header_map(frame.trailers_ref().unwrap());
-            }
-            Ok(_) => {}
+    let mut received = Vec::new();
+    while let Ok(Some(frame)) = tokio::time::timeout(STREAM_TIMEOUT, body.frame()).await {
+        let frame = match frame {
+            Ok(frame) => frame,
+            Err(status) => return (Some(status), received),
+        };
+        if let Some(trailers) = frame.trailers_ref() {
+            return (Status::from_header_map(trailers), received);
         }
+        received.extend_from_slice(frame.data_ref().unwrap());
     }
+    (None, received)
 }
 
 /// Returns the authorization error, or `None` if the caller was authorized, regardless of the RPC's
@@ -158,6 +179,67 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    first.stop().await;
+}
+
+const MARKER: &str = "hunter2marker";
+
+/// Deploys the stack `shop`, with [`MARKER`] in a secret and in the options of a volume.
+async fn plant_secrets(manager: &Manager) {
+    let share = "src=shop_data,target=/data,volume-opt=type=nfs,volume-opt=device=:/data";
+    let options = format!("{share},volume-opt=o=password={MARKER}");
+    let mut stack = shop_with(|stack| {
+        container(web(stack)).mounts.push(swarm_spec::mount::parse_csv(&options).unwrap());
+    });
+    stack.secrets[0].spec.as_mut().unwrap().data = MARKER.into();
+
+    let mut request = Request::new(ApplyStackRequest { spec: Some(stack), ..Default::default() });
+    request.extensions_mut().insert(Caller::Local);
+    ControlClient::new(manager.routes()).apply_stack(request).await.unwrap();
+}
+
+/// Returns the RPCs that show [`MARKER`] to `client`, among those that require one of `roles`.
+async fn rpcs_with_marker(
+    routes: &Routes,
+    client: &str,
+    roles: &[RequiredRole],
+) -> Vec<&'static str> {
+    let caller = Caller::Client { client_id: client.into() };
+    let mut paths = Vec::new();
+    for rpc in swarm_rpc::schema::methods() {
+        if !roles.contains(&rpc.role) {
+            continue;
+        }
+
+        // Most requests name their object in field 1, which is how a `String` is encoded.
+        for name in ["", "shop", "shop_web", "shop_key", "shop_data"] {
+            let message = name.to_owned().encode_to_vec();
+            let (status, body) = send(routes, rpc.path, &caller, &message).await;
+            let text = format!("{status:?} {}", String::from_utf8_lossy(&body));
+            if text.contains(MARKER) {
+                paths.push(rpc.path);
+            }
+        }
+    }
+    paths
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_rpc_shows_the_secrets_of_a_stack_to_a_viewer_or_another_operator() {
+    use RequiredRole::{Anyone, Operators, Viewers};
+    let first = TestManager::start().await;
+    add_callers(&first.manager).await;
+    plant_secrets(&first.manager).await;
+    let routes = first.manager.routes();
+
+    // An admin sees the options of a volume, so the requests do reach the planted objects.
+    let shown = rpcs_with_marker(&routes, "admin", &[Viewers]).await;
+    assert!(shown.iter().any(|path| path.ends_with("/GetService")), "{shown:?}");
+
+    for client in ["viewer", "operator"] {
+        let shown = rpcs_with_marker(&routes, client, &[Anyone, Viewers, Operators]).await;
+        assert!(shown.is_empty(), "{client}: {shown:?}");
+    }
     first.stop().await;
 }
 
