@@ -23,7 +23,7 @@ impl Node {
 
 impl PortOwner {
     /// Returns whether the owner has the port on any of the addresses that `port` is published on.
-    pub fn overlaps(&self, port: &PortConfig) -> bool {
+    fn overlaps(&self, port: &PortConfig) -> bool {
         (self.port, self.protocol) == (port.published, port.protocol)
             && addresses_overlap(&self.host_ip, &port.host_ip)
     }

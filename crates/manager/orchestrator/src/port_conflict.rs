@@ -4,17 +4,19 @@
 //! Docker lets services share a port in host mode, and places their tasks on different nodes. That
 //! is unsafe for a restricted stack: its operator could leave a task pending on the owner's node,
 //! which gets the port and its clients as soon as the owner restarts.
+//!
+//! Addresses are ignored, although the kernel would let two owners bind different ones. If a server
+//! listens on `127.0.0.1:5432`, a task on `[::1]:5432` gets the clients that connect to `localhost`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use swarm_api::port::conflicts_on_host;
 use swarm_api::stack::stack_of;
-use swarm_api::{Node, PortConfig, Service};
+use swarm_api::{Node, PortConfig, Protocol, Service};
 
 /// The ports with a fixed number that a service did not have before a write.
 pub struct AddedPorts<'a> {
     service: &'a Service,
-    by_number: HashMap<u32, Vec<&'a PortConfig>>,
+    ports: HashSet<(u32, Protocol)>,
 }
 
 impl<'a> AddedPorts<'a> {
@@ -24,13 +26,13 @@ impl<'a> AddedPorts<'a> {
         let old_ports = before.into_iter().flat_map(Service::reserved_ports);
         let old_bindings: HashSet<_> = old_ports.map(binding).collect();
 
-        let mut by_number: HashMap<u32, Vec<&PortConfig>> = HashMap::new();
+        let mut ports = HashSet::new();
         for port in service.ports() {
             if port.published != 0 && !old_bindings.contains(&binding(port)) {
-                by_number.entry(port.published).or_default().push(port);
+                ports.insert((port.published, port.protocol()));
             }
         }
-        (!by_number.is_empty()).then_some(Self { service, by_number })
+        (!ports.is_empty()).then_some(Self { service, ports })
     }
 
     /// Describes a conflict with a port of a service in another stack, if either service is
@@ -39,7 +41,7 @@ impl<'a> AddedPorts<'a> {
         for other in services.filter(|other| are_isolated(self.service, other)) {
             for owned in other.reserved_ports() {
                 let number = owned.published;
-                if self.with_number(number).iter().any(|port| conflicts(port, owned)) {
+                if self.contains(number, owned.protocol()) {
                     return Some(format!("port {number} is used by service {}", other.spec_name()));
                 }
             }
@@ -51,30 +53,21 @@ impl<'a> AddedPorts<'a> {
     /// is any.
     pub fn find_process<'n>(&self, nodes: impl Iterator<Item = &'n Node>) -> Option<String> {
         for owner in nodes.flat_map(Node::port_owners) {
-            if self.with_number(owner.port).iter().any(|port| owner.overlaps(port)) {
+            if self.contains(owner.port, owner.protocol()) {
                 return Some(format!("port {} is used by {} on a node", owner.port, owner.name));
             }
         }
         None
     }
 
-    fn with_number(&self, number: u32) -> &[&'a PortConfig] {
-        self.by_number.get(&number).map_or(&[], Vec::as_slice)
+    fn contains(&self, number: u32, protocol: Protocol) -> bool {
+        self.ports.contains(&(number, protocol))
     }
 }
 
 /// Returns whether the services may share no port, even on different nodes.
 fn are_isolated(a: &Service, b: &Service) -> bool {
     (a.is_restricted() || b.is_restricted()) && stack_of(a) != stack_of(b)
-}
-
-/// Ignores the addresses of ports in host mode, as the scheduler does: a task with another address
-/// would still keep the owner's task off its node.
-fn conflicts(a: &PortConfig, b: &PortConfig) -> bool {
-    if a.is_ingress() && b.is_ingress() {
-        return conflicts_on_host(a, b);
-    }
-    a.published == b.published && a.protocol == b.protocol
 }
 
 /// Returns the fields that determine which traffic a port receives.

@@ -308,14 +308,33 @@ async fn port_that_the_kernel_selects_needs_a_permission() {
 }
 
 #[tokio::test]
-async fn host_port_is_not_shared_on_another_address() {
-    let claim = Claim::Port(PORTS[0], PublishMode::Host);
-    let fixture = run_steps(vec![(Action::AdminDeploys, claim)]).await;
+async fn port_of_a_service_is_not_shared_on_another_address() {
+    for mode in [PublishMode::Host, PublishMode::Ingress] {
+        let claim = Claim::Port(PORTS[0], mode);
+        let fixture = run_steps(vec![(Action::AdminDeploys, claim)]).await;
 
-    let mut stack = stack_with("shop", claim);
-    web(&mut stack).endpoint.as_mut().unwrap().ports[0].host_ip = "::".into();
-    let error = deploy(&current_operator(&fixture.root), stack).await.unwrap_err();
-    assert!(error.to_string().contains("is used by service bank_web"), "{error}");
+        let mut stack = stack_with("shop", claim);
+        web(&mut stack).endpoint.as_mut().unwrap().ports[0].host_ip = "::".into();
+        let error = deploy(&current_operator(&fixture.root), stack).await.unwrap_err();
+        assert!(error.to_string().contains("is used by service bank_web"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn port_of_a_process_is_not_shared_on_another_address() {
+    let mut fixture = Fixture::new().await;
+    let host_ip = "127.0.0.1".to_owned();
+    let owner = PortOwner { port: PORTS[0], host_ip, name: "nginx".into(), ..Default::default() };
+    fixture.world.edit::<Node>("n1", |node| {
+        node.description.get_or_insert_default().port_owners = vec![owner.clone()];
+    });
+
+    for address in ["::1", "::", "192.0.2.1"] {
+        let mut stack = stack_with("shop", Claim::Port(PORTS[0], PublishMode::Ingress));
+        web(&mut stack).endpoint.as_mut().unwrap().ports[0].host_ip = address.into();
+        let error = deploy(&current_operator(&fixture.root), stack).await.unwrap_err();
+        assert!(error.to_string().contains("is used by nginx"), "{address}: {error}");
+    }
 }
 
 #[tokio::test]

@@ -34,6 +34,12 @@ impl OperatorAuthorizer<'_> {
     /// Denies a new port on which a host process is listening, because the service would
     /// receive that process's connections once it restarts.
     fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
+        // A repository with host access may publish 10.0.0.1:53 next to a resolver on 127.0.0.53.
+        let policy = policy::effective(self.view, stack::stack_of(after));
+        if policy.is_some_and(StackPolicy::has_host_access) {
+            return Ok(());
+        }
+
         let Some(added) = AddedPorts::new(before, after) else { return Ok(()) };
 
         match added.find_process(self.view.all::<Node>()) {

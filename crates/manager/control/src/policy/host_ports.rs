@@ -1,4 +1,4 @@
-//! Keeps a restricted service from sharing a port in host mode with another stack. See
+//! Keeps a restricted service from sharing a port number with another stack. See
 //! [`swarm_orchestrator::port_conflict`] for the reason.
 
 use swarm_access::error::ApiError;
