@@ -10,6 +10,8 @@
 //! marks them with [`CONFINED_TTL`]. Unlike DSCP or a range of source ports, a TTL survives NAT and
 //! the internet, and needs no list of senders. The sender also drops the packets to the addresses
 //! that the managers have verified, which covers a path that rewrites the TTL.
+//!
+//! The replies of confined sandboxes have that TTL too; see [`super::network`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -44,7 +46,7 @@ const LOCAL_PORTS_SET: &str = "policy-local-ports";
 
 /// The TTL or hop limit with which the packets of confined sandboxes leave their node. Hosts start
 /// at 64, 128 or 255, so no other packet arrives with a similar one.
-const CONFINED_TTL: u8 = 191;
+pub(super) const CONFINED_TTL: u8 = 191;
 /// The bits of [`CONFINED_TTL`] that 31 routers leave unchanged.
 const CONFINED_TTL_MASK: u8 = 0xe0;
 
@@ -236,10 +238,8 @@ impl HostInputs<'_> {
         let mut forwarded = response.to_vec();
         forwarded.push(deny(objects, foreign_port, Denial::NodeService));
 
-        let from_other_node = Rule::new()
-            .ttl_bits_are(family, CONFINED_TTL_MASK, CONFINED_TTL)
-            .iifname_prefix_is_not(UPLINK_PREFIX);
-        let senders = [from_local_sandbox(family), from_other_node];
+        let is_marked = Rule::new().ttl_bits_are(family, CONFINED_TTL_MASK, CONFINED_TTL);
+        let senders = [from_local_sandbox(family), is_marked];
         for (name, hook, rules) in
             [("policy-sockets", INPUT, to_socket), ("policy-foreign-ports", FORWARD, forwarded)]
         {

@@ -23,6 +23,7 @@ use std::sync::LazyLock;
 use ipnet::IpNet;
 use swarm_network_policy::{Denial, Direction, Identity, METADATA_RANGES, Selector};
 
+use super::host::CONFINED_TTL;
 use super::matcher::Matcher;
 use super::table::Policies;
 use super::two_way::{TwoWay, add_allow_list};
@@ -40,6 +41,7 @@ use crate::uplink;
 const CHECK_CHAIN: &str = "policy-check";
 const REPLY_CHAIN: &str = "policy-check-replies";
 const CONFINE_CHAIN: &str = "policy-confine";
+const MARK_CHAIN: &str = "policy-mark";
 /// Set of the addresses of the confined sandboxes.
 const CONFINED_SET: &str = "policy-confined";
 /// Set of the addresses from which the HTTP proxies connect. Ingress network only.
@@ -178,6 +180,8 @@ impl<'a> Compiler<'a> {
         }
 
         self.add_address_set(CONFINED_SET, &addresses);
+        self.mark_confined_replies();
+
         let leaving = Rule::new().oifname(UPLINK_PEER);
         let confined =
             leaving.load_key(Side::Source, KeyShape::address(self.family)).in_set(CONFINED_SET);
@@ -203,6 +207,24 @@ impl<'a> Compiler<'a> {
         self.objects.add_chain(CONFINE_CHAIN, rules);
 
         Some(confined.jump(CONFINE_CHAIN))
+    }
+
+    /// Gives the replies of confined sandboxes the TTL by which every node recognizes them.
+    ///
+    /// A reply from a published port has the uplink's ordinary address. Suppose that a task connects
+    /// to its own published port from port 22, so that the client appears to be port 22 of the node.
+    /// The task waits until the host's conntrack entry has expired, and keeps the one in this
+    /// namespace alive. Its next reply is then a new connection to the node's SSH server.
+    fn mark_confined_replies(&mut self) {
+        // A packet that cannot be marked must not leave.
+        let mark =
+            vec![Rule::new().set_ttl(self.family, CONFINED_TTL).accept(), Rule::new().drop()];
+        self.objects.add_chain(MARK_CHAIN, mark);
+
+        let source = KeyShape::address(self.family);
+        let reply = Rule::new().ct_direction_reply().load_key(Side::Source, source);
+        let rules = vec![reply.in_set(CONFINED_SET).goto(MARK_CHAIN)];
+        self.objects.add_base_chain("policy-confined-replies", FORWARD, rules);
     }
 
     /// Adds a chain for each service that restricts `direction`, and returns the rule that selects

@@ -243,6 +243,53 @@ async fn confined_sandbox_reaches_neither_metadata_nor_the_nodes() {
     }
 }
 
+/// Sends a datagram from `from`, and returns whether a response arrives in [`DROP_TIMEOUT`].
+async fn gets_quick_response(from: &NetNs, to: (Ipv4Addr, u16)) -> bool {
+    let socket = connect_udp(from, to).await;
+    socket.set_read_timeout(Some(DROP_TIMEOUT)).unwrap();
+    from.run(move || udp_round_trip(&socket).is_ok()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn confined_sandbox_cannot_reach_a_node_with_a_reply() {
+    let cluster = TestCluster::new(2).await;
+    let as_ingress = |table: &mut NetworkTable| {
+        table.ingress = true;
+        table.vips = vec![vip(INGRESS, 5, &[10])];
+    };
+    cluster.apply(INGRESS, &[(1, 10)], as_ingress).await;
+    let web = create(&cluster.hosts[1].net, "web", config(INGRESS, 10, member("web"))).await;
+    serve_udp(&web, 53, "web").await;
+
+    // An untracked request leaves the host without a conntrack entry, as if the entry had expired.
+    let uplink = (crate::uplink::network_end(0), 8053);
+    for host in &cluster.hosts {
+        host.net.set_ingress(vec![ingress_port(Protocol::Udp, 8053, 53)]).await.unwrap();
+        for command in [
+            "nft add table ip other",
+            "nft add chain ip other out { type filter hook output priority -300 ; }",
+            "nft add rule ip other out ip daddr 169.254.128.1 notrack",
+        ] {
+            run_command(&host.ns, command).await;
+        }
+        request_udp(&host.ns, uplink).await.unwrap();
+    }
+
+    let confined = table_of("web", Policy { confined: true, ..Policy::default() });
+    set_everywhere(&cluster, &PolicyTable { nodes: Some(NodeServices::default()), ..confined })
+        .await;
+
+    // The first host is reached through the routing mesh, and the second one runs the task.
+    for (index, host) in cluster.hosts.iter().enumerate() {
+        assert!(!gets_quick_response(&host.ns, uplink).await, "host {index}");
+
+        let published = (underlay_address(index), 8053);
+        request_udp(&host.ns, published).await.unwrap();
+        request_udp(&cluster.client, published).await.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn node_protects_addresses_and_ports_that_the_sender_does_not_know() {
