@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use swarm_dockerfile::{CopySpec, Ignore, Source};
 use swarm_image::{Node, TempDir, Tree, is_archive};
 use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
 use crate::cache_key::CacheKey;
 use crate::chown;
@@ -65,10 +66,14 @@ impl Stage {
         let parent_chain_id =
             if copy.link { String::new() } else { self.state.chain_id().to_owned() };
 
+        // A build is canceled by dropping this future, which does not stop a blocking task.
+        let cancel = CancellationToken::new();
+        let _cancel_on_drop = cancel.clone().drop_guard();
+
         let spec = copy.clone();
         let hashed = source.clone();
         let (entries, key) = spawn_blocking(move || -> Result<_> {
-            let entries = layer_entries(&spec, items, &target, base, now)?;
+            let entries = layer_entries(&spec, items, &target, base, now, cancel)?;
             if let Some(key) = archive_key {
                 return Ok((entries, key));
             }
@@ -281,9 +286,11 @@ fn layer_entries(
     target: &Path,
     base: Tree,
     now: u64,
+    cancel: CancellationToken,
 ) -> Result<LayerEntries> {
     let owner = copy.chown.as_ref().map(|text| chown::resolve_owner(&base, text)).transpose()?;
     let mut entries = LayerEntries::new(base, now);
+    entries.cancel = cancel;
     entries.owner = owner;
     entries.mode = copy.chmod.as_deref().map(parse_mode).transpose()?;
     let patterns = copy.exclude.iter().map(String::as_str);

@@ -14,6 +14,7 @@ use swarm_build_context::{CAPABILITY_XATTR, read_capabilities};
 use swarm_dockerfile::Ignore;
 use swarm_image::{Node, Tree};
 use tar::{Builder, EntryType, Header};
+use tokio_util::sync::CancellationToken;
 
 use crate::cache_key::CacheKey;
 use crate::error::{BuildError, Result};
@@ -21,6 +22,10 @@ use crate::source_tree::FileDigests;
 
 /// Maximum number of files per instruction. Each entry uses a few hundred bytes of memory.
 const MAX_ENTRIES: usize = 2_000_000;
+/// Maximum length of a path in bytes. Linux opens no longer one (`PATH_MAX`).
+const MAX_PATH_BYTES: usize = 4095;
+/// Maximum total length of the paths of one instruction, in bytes.
+const MAX_TOTAL_PATH_BYTES: usize = 256 << 20;
 /// File name prefix reserved for whiteouts.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// Size of the write buffer in bytes.
@@ -53,6 +58,10 @@ enum Content {
 #[derive(Debug)]
 pub struct LayerEntries {
     entries: BTreeMap<PathBuf, Entry>,
+    /// Total length of the paths that have been inserted.
+    path_bytes: usize,
+    /// Ends the work on these entries, which runs on a thread that outlives a canceled build.
+    pub cancel: CancellationToken,
     /// The filesystem below this layer.
     base_tree: Tree,
     /// Owner override for new files.
@@ -70,6 +79,8 @@ impl LayerEntries {
     pub fn new(base_tree: Tree, now: u64) -> Self {
         Self {
             entries: BTreeMap::new(),
+            path_bytes: 0,
+            cancel: CancellationToken::new(),
             base_tree,
             owner: None,
             mode: None,
@@ -81,6 +92,9 @@ impl LayerEntries {
     /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing
     /// node, if any.
     pub fn ensure_dir(&mut self, path: &Path) -> Result<(PathBuf, Option<Node>)> {
+        self.check_canceled()?;
+        check_path_length(path)?;
+
         let context = || format!("find {} in the image", path.display());
         let walk = self.base_tree.resolve(path, true).map_err(BuildError::io(context()))?;
         for node in walk.resolved.iter().skip(1) {
@@ -242,6 +256,9 @@ impl LayerEntries {
     }
 
     fn insert(&mut self, path: PathBuf, entry: Entry) -> Result<()> {
+        self.check_canceled()?;
+        check_path_length(&path)?;
+
         let is_whiteout =
             path.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX));
         if is_whiteout {
@@ -257,6 +274,14 @@ impl LayerEntries {
             )));
         }
 
+        self.path_bytes += path.as_os_str().len();
+        if self.path_bytes > MAX_TOTAL_PATH_BYTES {
+            return Err(BuildError::Rejected(format!(
+                "the paths of the files exceed {} MiB in total: copy fewer files at a time",
+                MAX_TOTAL_PATH_BYTES >> 20
+            )));
+        }
+
         let is_dir = matches!(entry.content, Content::Dir);
         let old = self.entries.insert(path.clone(), entry);
         // A file that replaces a directory of this layer also removes its contents.
@@ -264,6 +289,10 @@ impl LayerEntries {
             self.entries.retain(|other, _| other == &path || !other.starts_with(&path));
         }
         Ok(())
+    }
+
+    fn check_canceled(&self) -> Result<()> {
+        if self.cancel.is_cancelled() { Err(BuildError::Interrupted) } else { Ok(()) }
     }
 
     /// Maps each entry that is a hard link to the first entry of the same file.
@@ -288,6 +317,7 @@ impl LayerEntries {
     pub fn hash_into(&self, key: &mut CacheKey, digests: &mut FileDigests<'_>) -> Result<()> {
         let hard_links = self.hard_links();
         for (path, entry) in &self.entries {
+            self.check_canceled()?;
             key.add(path.as_os_str().as_bytes());
             if let Some(target) = hard_links.get(path.as_path()) {
                 key.add("hard link");
@@ -322,6 +352,7 @@ impl LayerEntries {
         let mut tar = Builder::new(BufWriter::with_capacity(BUFFER_SIZE, output));
         let hard_links = self.hard_links();
         for (path, entry) in &self.entries {
+            self.check_canceled().map_err(io::Error::other)?;
             let link_target = hard_links.get(path.as_path());
             let path = path.strip_prefix("/").unwrap_or(path);
             let mut header = Header::new_gnu();
@@ -391,6 +422,20 @@ fn entry_from_node(node: &Node, content: Content) -> Entry {
     let meta = &node.meta;
     let mtime = u64::try_from(meta.mtime()).unwrap_or(0);
     Entry { content, mode: meta.mode() & 0o7777, owner: (meta.uid(), meta.gid()), mtime }
+}
+
+/// Rejects a path that no process could open. Each of its parents would be stored as a path of its
+/// own, so the memory grows with the square of the length.
+pub fn check_path_length(path: &Path) -> Result<()> {
+    let length = path.as_os_str().len();
+    if length <= MAX_PATH_BYTES {
+        return Ok(());
+    }
+
+    let start: String = path.to_string_lossy().chars().take(40).collect();
+    Err(BuildError::Rejected(format!(
+        "the path {start}... has {length} bytes: the maximum is {MAX_PATH_BYTES}"
+    )))
 }
 
 /// Returns the existing entry at a copy destination. Fails if a file would replace a directory or

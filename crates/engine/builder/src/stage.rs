@@ -16,7 +16,7 @@ use crate::cache::{self, Cache, push_history};
 use crate::cache_key::CacheKey;
 use crate::chown;
 use crate::emulation::is_same_platform;
-use crate::entries::LayerEntries;
+use crate::entries::{LayerEntries, check_path_length};
 use crate::error::{BuildError, Result};
 use crate::events::{EventKind, Position, ProgressWriter};
 use crate::image_state::ImageState;
@@ -558,6 +558,7 @@ pub(crate) fn missing_paths(tree: &Tree, path: &Path) -> Result<Vec<std::path::P
     let mut missing = Vec::new();
     for name in &walk.missing {
         current.push(name);
+        check_path_length(&current)?;
         missing.push(current.clone());
     }
     Ok(missing)

@@ -26,6 +26,10 @@ fn trees() -> (TempDir, Tree, Tree) {
 
 /// Returns the entry names in the layer produced by an instruction.
 fn layer_paths(line: &str) -> Result<Vec<String>> {
+    cancelable_layer_paths(line, CancellationToken::new())
+}
+
+fn cancelable_layer_paths(line: &str, cancel: CancellationToken) -> Result<Vec<String>> {
     let (_dir, context, image) = trees();
     let step = swarm_dockerfile::parse_trigger(line, 1)?;
     let swarm_dockerfile::Instruction::Copy(copy) = step.instruction else { panic!("{line}") };
@@ -41,7 +45,7 @@ fn layer_paths(line: &str) -> Result<Vec<String>> {
         });
     }
     let target = crate::image_state::normalize_path(&Path::new("/").join(&copy.target));
-    let entries = layer_entries(&copy, items, &target, image, 0)?;
+    let entries = layer_entries(&copy, items, &target, image, 0, cancel)?;
     let mut archive = Vec::new();
     entries.write(&mut archive, None).unwrap();
     let mut archive = tar::Archive::new(archive.as_slice());
@@ -113,4 +117,31 @@ fn rejects_invalid_copy_instructions() {
         let error = layer_paths(line).unwrap_err().to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
+}
+
+#[test]
+fn rejects_paths_that_no_process_could_open() {
+    // These are 4,092 bytes, so only the name of a copied file exceeds the limit.
+    let dir = format!("/{}", "a".repeat(185)).repeat(22);
+    let too_long = dir.repeat(2);
+    layer_paths(&format!("COPY one {dir}")).unwrap();
+
+    let (_dir, _, image) = trees();
+    for error in [
+        layer_paths(&format!("COPY one {too_long}")).unwrap_err(),
+        layer_paths(&format!("COPY src {dir}")).unwrap_err(),
+        // `WORKDIR`, and the target of `RUN --mount`.
+        LayerEntries::new(image.clone(), 0).ensure_dir(Path::new(&too_long)).unwrap_err(),
+        crate::stage::missing_paths(&image, Path::new(&too_long)).unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("the maximum is 4095"), "{error}");
+    }
+}
+
+#[test]
+fn canceled_copy_stops() {
+    let cancel = CancellationToken::new();
+    cancel.cancel();
+    let result = cancelable_layer_paths("COPY src /app", cancel);
+    assert!(matches!(result, Err(BuildError::Interrupted)), "{result:?}");
 }
