@@ -3,6 +3,9 @@
 
 /// Maximum number of `else if` and `else with` actions in a template.
 const MAX_CHAINED_BRANCHES: usize = 128;
+/// Maximum number of blocks inside each other. `gotmpl` allows 100, but 48 with the longest chain
+/// of branches overflow a stack of 2 MiB in an unoptimized daemon.
+pub(super) const MAX_NESTED_BLOCKS: usize = 16;
 
 /// An error in the block structure of a template. Lines start at 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +29,12 @@ pub enum BlockError {
     /// The template has too many chained branches.
     #[error("1: a template can have at most {MAX_CHAINED_BRANCHES} {{{{else if}}}} actions")]
     TooManyBranches,
+    /// A block is inside too many others.
+    #[error("{line}: a template can have at most {MAX_NESTED_BLOCKS} levels of nested blocks")]
+    TooDeep {
+        /// Line of the action that opens the block.
+        line: usize,
+    },
 }
 
 /// The text between a pair of double braces.
@@ -63,7 +72,12 @@ pub fn check(source: &str) -> Result<(), BlockError> {
     for action in actions(source) {
         let innermost = open_blocks.last().map(Action::keyword);
         match (action.keyword(), innermost) {
-            ("if" | "range" | "with" | "define" | "block", _) => open_blocks.push(action),
+            ("if" | "range" | "with" | "define" | "block", _) => {
+                if open_blocks.len() == MAX_NESTED_BLOCKS {
+                    return Err(BlockError::TooDeep { line: action.line(source) });
+                }
+                open_blocks.push(action);
+            }
             ("end", Some(_)) => drop(open_blocks.pop()),
             ("else", Some("if" | "range" | "with")) => {}
             (keyword @ ("end" | "else"), _) => {

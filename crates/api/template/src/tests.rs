@@ -76,11 +76,19 @@ fn errors_suggest_escaped_form() {
 
 #[test]
 fn deepest_accepted_template_fits_on_the_stack() {
-    let call = format!("{}.Node.ID{}", "not (".repeat(31), ")".repeat(31));
-    let (chain, ends) = ("{{else if .Node.ID}}".repeat(128), "{{end}}".repeat(61));
-    let nested = "{{if .Task.Slot}}".repeat(60);
-    let template = format!("{nested}{{{{if .Node.ID}}}}{chain}{{{{else}}}}{{{{{call}}}}}{ends}");
-    assert_eq!(expand(&template, &context()).as_deref(), Ok("true"));
+    // Blocks and parentheses share the parser's limit of 100 levels.
+    let call = format!("{}.Node.ID{}", "not (".repeat(81), ")".repeat(81));
+    let chain = "{{else if .Node.ID}}".repeat(128);
+    let template = |depth: usize| {
+        let outer = "{{if .Task.Slot}}".repeat(depth - 1);
+        let ends = "{{end}}".repeat(depth);
+        format!("{outer}{{{{if .Node.ID}}}}{chain}{{{{else}}}}{{{{{call}}}}}{ends}")
+    };
+
+    let deepest = super::blocks::MAX_NESTED_BLOCKS;
+    assert_eq!(expand(&template(deepest), &context()).as_deref(), Ok("true"));
+    let error = check_value(&template(deepest + 1)).unwrap_err().to_string();
+    assert!(error.contains("levels of nested blocks"), "{error}");
 }
 
 #[test]
