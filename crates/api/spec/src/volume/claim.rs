@@ -74,8 +74,8 @@ pub fn first_slot_claims(service: &Service) -> Vec<Claim<'_>> {
     service.task_spec().map(|spec| claims(service, spec, 1)).unwrap_or_default()
 }
 
-/// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an
-/// invalid template.
+/// Returns the volume name for a slot, or `None` if it depends on the node or the task ID, or if
+/// the template or its result is invalid.
 pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String> {
     if !is_template(mount) {
         return Some(mount.source.clone());
@@ -84,7 +84,9 @@ pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String
     // The name is independent of the unknown values if two different guesses give the same result.
     let first = expand(service, mount, slot, "a")?;
     let second = expand(service, mount, slot, "b")?;
-    (first == second).then_some(first)
+
+    // Admission checks only a sample task, and another slot can produce another name.
+    (first == second && swarm_api::name::validate_volume(&first).is_ok()).then_some(first)
 }
 
 /// Returns a mount through which the service can use the volume `name`, in any slot and on any
@@ -232,6 +234,7 @@ mod tests {
             (replicated(3), "src=data", None),
             (replicated(1), "src=data,volume-label=swarm.sharing=per-node", None),
             (replicated(1), "src=data,ro", None),
+            (replicated(3), "src=data/{{.Task.Slot}}", None),
             (replicated(1), "src=data-{{.Node.ID}}", None),
             (replicated(1), "src={{.Task.Name}}", None),
             (replicated(1), "src=data,volume-label=swarm.on-node-loss=recreate", None),

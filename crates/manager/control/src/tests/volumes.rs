@@ -80,6 +80,18 @@ async fn removal_requires_that_no_service_refers_to_the_volume() {
     assert_eq!(copy_roles(&context).await, []);
 }
 
+#[tokio::test]
+async fn stored_volume_with_an_invalid_name_can_be_removed() {
+    let context = cluster().await;
+    for (name, reference) in [("a/./b", "a/./b"), ("c/./d", "id-c/./d")] {
+        add_volume(&context, name).await;
+
+        let request = RemoveVolumeRequest { volume: reference.into(), purge: true };
+        removal::remove_volume(&context, request).await.unwrap();
+        assert!(context.store.view().by_name::<Volume>(name).is_none());
+    }
+}
+
 async fn list_copies(context: &ControlContext) -> Vec<VolumeCopy> {
     copies::list(context, ListVolumeCopiesRequest::default()).await.unwrap().copies
 }

@@ -28,7 +28,12 @@ pub fn authorized_name(
     reference: &str,
 ) -> Result<String, ApiError> {
     let name = view.get::<Volume>(Id::new(reference)).map_or(reference, Volume::name);
-    name::validate_volume(name).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
+
+    // Whatever is stored must remain removable.
+    if view.by_name::<Volume>(name).is_none() {
+        name::validate_volume(name)
+            .map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
+    }
     operator::check_volume(context.client.as_ref(), view, name)?;
     Ok(name.to_owned())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::ServiceSpec;
+use swarm_api::{Mount, ServiceSpec, mount, name};
 use swarm_template::{Context, Expander};
 
 use super::invalid;
@@ -22,10 +22,10 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let context = Context::sample(spec.annotations.clone().unwrap_or_default().labels);
     let expander = Expander::new(&context);
 
-    for (name, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
-        expander
-            .expand_value(value)
-            .map_err(|error| invalid(format!("expanding env failed: variable {name}: {error}")))?;
+    for (variable, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
+        expander.expand_value(value).map_err(|error| {
+            invalid(format!("expanding env failed: variable {variable}: {error}"))
+        })?;
     }
 
     let mut targets = BTreeSet::new();
@@ -44,6 +44,22 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     expander
         .expand_name(&container.hostname)
         .map_err(|error| invalid(format!("expanding hostname failed: {error}")))?;
+
+    // SwarmKit's sample task has an empty ID, and a slot that is too short to be a name.
+    let context = Context { task_id: "taskid".into(), task_slot: "10".into(), ..context.clone() };
+    check_volume_names(&container.mounts, &Expander::new(&context))
+}
+
+/// Rejects a template that expands to a volume name which every node would refuse.
+fn check_volume_names(mounts: &[Mount], expander: &Expander<'_>) -> Result<(), ApiError> {
+    for Mount { source, target, .. } in mounts.iter().filter(|m| m.r#type() == mount::Type::Volume)
+    {
+        let expanded = expander.expand_name(source).map_err(mount_error)?;
+        if source.contains("{{") && !expanded.is_empty() {
+            name::validate_volume(&expanded)
+                .map_err(|error| mount_error(format!("volume at {target}: {error}")))?;
+        }
+    }
     Ok(())
 }
 

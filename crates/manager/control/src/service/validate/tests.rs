@@ -403,6 +403,16 @@ fn templates_are_expanded_for_a_sample_task() {
 }
 
 #[test]
+fn templated_volume_name_is_validated_after_its_expansion() {
+    for source in ["data{{\"/./\"}}x", "data{{printf \"%0300d\" 1}}"] {
+        assert_rejected("volume at /data: invalid name", |s| {
+            let mount = Mount { source: source.into(), target: "/data".into(), ..Mount::default() };
+            container(s).mounts = vec![mount];
+        });
+    }
+}
+
+#[test]
 fn accepts_target_port_zero_and_rollback_action_in_rollback_config() {
     let mut spec = spec();
     set_ports(&mut spec, EndpointMode::Vip, vec![PortConfig { target: 0, ..published_port(80) }]);
