@@ -225,12 +225,6 @@ impl<'a> OperatorAuthorizer<'a> {
         };
 
         match policy {
-            Some(policy) if policy.transition() == PolicyTransition::Review => {
-                Err(ApiError::Denied(format!(
-                    "the services of stack {stack} are older than its policy, and violate it: an \
-                     admin must run 'swarmctl stack policy set {stack}'"
-                )))
-            }
             Some(policy) if is_controller || policy.admits_operators() => Ok(()),
             Some(_) => Err(admin_only(self.client, &format!("stack {stack} has host access"))),
             None => Err(ApiError::Denied(format!(

@@ -6,8 +6,7 @@
 //! - No service with host access uses anything that an operator can write (`host_inputs`).
 //! - Each service has the restrictions of its stack's current policy.
 //!
-//! Services that are older than their policy can violate the first two while it is in a transition,
-//! during which operators are locked out. [`crate::operator`] decides who may write a stack at all.
+//! [`crate::operator`] decides who may write a stack at all.
 
 pub mod change;
 mod compliance;
@@ -16,7 +15,6 @@ mod dns_names;
 pub mod handlers;
 mod host_inputs;
 mod host_ports;
-mod legacy;
 mod previous_spec;
 pub(crate) mod spec;
 pub mod transitions;
@@ -41,7 +39,7 @@ use self::host_inputs::HostInputs;
 use crate::operator::ownership::members;
 use crate::operator::{check_stack, restricted_client};
 
-/// The policy of a followed stack that has no stored one, if an admin has selected its repository.
+/// The policy of a followed stack that has no stored one.
 /// An ordinary application needs no further permission.
 static REPOSITORY_POLICY: LazyLock<StackPolicy> = LazyLock::new(|| {
     StackPolicy::from_iter([
@@ -56,9 +54,6 @@ static REPOSITORY_POLICY: LazyLock<StackPolicy> = LazyLock::new(|| {
     ])
 });
 
-/// The policy of an operator's repository in a state that is older than policies.
-static EMPTY_POLICY: LazyLock<StackPolicy> = LazyLock::new(StackPolicy::default);
-
 /// Returns the policy that an admin has stored for `stack`.
 pub fn stored<'v>(view: &'v View, stack: &str) -> Option<&'v StackPolicy> {
     view.cluster()?.stack_policies.get(stack)
@@ -70,8 +65,8 @@ pub fn effective<'v>(view: &'v View, stack: &str) -> Option<&'v StackPolicy> {
         return Some(policy);
     }
 
-    let follow = view.by_name::<Stack>(stack)?.follow.as_ref()?;
-    Some(if follow.sign_builds { &*REPOSITORY_POLICY } else { &*EMPTY_POLICY })
+    view.by_name::<Stack>(stack)?.follow.as_ref()?;
+    Some(&*REPOSITORY_POLICY)
 }
 
 /// Returns the effective policies by stack name.
@@ -201,10 +196,10 @@ fn stacks_with_new_policy(tx: &Transaction) -> BTreeSet<String> {
         stacks.extend(names.filter(|name| old.get(*name) != new.get(*name)).cloned());
     }
 
-    // The built-in policy depends on whether the stack is followed, and on who selected it.
-    let selection = |stack: Option<&Stack>| Some(stack?.follow.as_ref()?.sign_builds);
+    // The built-in policy applies while the stack is followed.
+    let is_followed = |stack: Option<&Stack>| stack.is_some_and(|stack| stack.follow.is_some());
     for (before, after) in tx.changes::<Stack>() {
-        if selection(before) != selection(after)
+        if is_followed(before) != is_followed(after)
             && let Some(stack) = before.or(after)
             && stored(tx.view(), stack.name()).is_none()
         {

@@ -258,7 +258,6 @@ fn without_history(service: &Service) -> Service {
         scale_events: service.scale_events.clone(),
         registry_auth: None,
         restrictions: service.restrictions.clone(),
-        legacy_dns_scope: service.legacy_dns_scope.clone(),
         auth_repositories: service.auth_repositories.clone(),
         image_access: service.image_access.clone(),
         image_evidence: service.image_evidence.clone(),

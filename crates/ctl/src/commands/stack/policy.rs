@@ -266,7 +266,6 @@ fn details(status: &StackPolicyStatus) -> PolicyDetails {
             PolicyTransition::None => None,
             PolicyTransition::HostAccess => Some("host-access"),
             PolicyTransition::Removal => Some("removal"),
-            PolicyTransition::Review => Some("review"),
         },
         min_backup_retention: duration::format(policy.backup_retention()),
         permissions: policy.permissions,

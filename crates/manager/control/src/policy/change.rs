@@ -46,9 +46,7 @@ pub fn update(tx: &mut Transaction, request: &UpdateStackPolicyRequest) -> Resul
         Some(policy) => policy.clone(),
         None => {
             let built_in = super::effective(tx.view(), stack).cloned();
-            let had_operators = has_operators_without_policy(tx.view(), stack, 0);
-            let base = StackPolicy { had_operators, ..built_in.unwrap_or_default() };
-            initial_policy(tx.view(), stack, base)
+            initial_policy(tx.view(), stack, built_in.unwrap_or_default())
         }
     };
     replace(tx, &old, request)
@@ -64,7 +62,6 @@ pub(crate) fn assign_operator(
     let view = tx.view();
     let mut old = super::effective(view, stack).cloned().unwrap_or_default();
     let is_new = super::stored(view, stack).is_none();
-    old.had_operators |= is_new && has_operators_without_policy(view, stack, 1);
 
     // The first operator must not inherit the wide built-in policy of a followed stack, even if an
     // unrelated change has stored it. The repository must remain able to build its images.
@@ -132,18 +129,6 @@ pub(super) fn operators<'a>(
     stack: &'a str,
 ) -> impl Iterator<Item = &'a ApiClient> {
     cluster.api_clients.iter().filter(move |client| client.stacks.iter().any(|own| own == stack))
-}
-
-/// Returns whether operators have written a stack that has no policy, which is possible in a state
-/// that is older than policies. `new_operators` of the stored ones were added by this transaction.
-fn has_operators_without_policy(view: &View, stack: &str, new_operators: usize) -> bool {
-    let count = view.cluster().map_or(0, |cluster| operators(cluster, stack).count());
-    count > new_operators || follows_repository_of_operator(view, stack)
-}
-
-pub(super) fn follows_repository_of_operator(view: &View, stack: &str) -> bool {
-    let follow = view.by_name::<Stack>(stack).and_then(|stack| stack.follow.as_ref());
-    follow.is_some_and(|follow| !follow.sign_builds)
 }
 
 pub(super) fn allow_request(stack: &str, allow: &[String]) -> UpdateStackPolicyRequest {

@@ -6,11 +6,10 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Service, StackPolicy, Task, stack};
+use swarm_api::{Service, Stack, StackPolicy, Task, stack};
 use swarm_orchestrator::task_stacks;
 use swarm_raft_store::{Transaction, View};
 
-use super::change::follows_repository_of_operator;
 use crate::operator::ownership::members;
 
 /// Maximum number of tasks that [`describe_remaining`] names.
@@ -54,6 +53,11 @@ pub(super) fn raise(
     let newest = metas.map(|meta| meta.created_index).max();
     policy.confirmed_index = newest.unwrap_or(0);
     Ok(newest.is_none())
+}
+
+fn follows_repository_of_operator(view: &View, stack: &str) -> bool {
+    let follow = view.by_name::<Stack>(stack).and_then(|stack| stack.follow.as_ref());
+    follow.is_some_and(|follow| !follow.sign_builds)
 }
 
 /// Removes the labels with which a deployment keeps the current image if it seems to be the

@@ -115,6 +115,9 @@ pub async fn start_work(world: &World) -> Result<StartedWork, SetupError> {
     let commit = store.transact(clock.now(), |tx| {
         let mut cluster = cluster(tx)?;
         enable_features(&mut cluster, world.settings.snapshot_every);
+        let mut policy = StackPolicy::default();
+        policy.set_transition(PolicyTransition::Removal);
+        cluster.stack_policies.insert("retired".to_owned(), policy);
         root_rotation::start(&mut cluster, &new_root, clock.system_time())?;
         tx.update(cluster)?;
 

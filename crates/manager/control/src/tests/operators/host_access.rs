@@ -120,25 +120,6 @@ async fn host_access_needs_confirmation_after_operators() {
 }
 
 #[tokio::test]
-async fn operator_that_is_older_than_policies_is_not_trusted() {
-    let (root, ci) = root_and_operator(&["shop"]).await;
-    root.write(|tx| {
-        let mut cluster = tx.view().cluster().cloned().unwrap();
-        cluster.stack_policies.clear();
-        Ok(tx.update(cluster)?)
-    })
-    .await
-    .unwrap();
-
-    // Following a repository must not give the operator a built-in policy.
-    let follow = Some(StackFollow::default());
-    let followed = Stack { follow, ..crate::stack::revision::new_stack("s1".into(), "shop") };
-    let created = ci.write(|tx| Ok(tx.create(followed.clone())?)).await;
-    assert_denied(created.map_err(|error| error.to_string()), "has no policy");
-    assert_denied(update_policy(&root, allow_request("shop", "host-access")).await, "--confirm");
-}
-
-#[tokio::test]
 async fn host_access_applies_until_last_task_stops() {
     let root = context_with_nodes(&[("n1", 100 << 20)]).await;
     update_policy(&root, allow_request("shop", "host-access")).await.unwrap();

@@ -1,21 +1,18 @@
-//! Confirmed changes of the trust level, and stacks that are older than policies.
+//! Confirmed changes of the trust level.
 
 use swarm_controller::Controller;
 use swarm_orchestrator::testing::World;
 use swarm_problem::Check;
-use swarm_raft_store::StoreError;
 
 use super::*;
 use crate::policy::transitions::{PendingPolicies, PolicyTransitions};
 use crate::tests::placement::context_with_nodes;
 
-/// Runs the jobs of the controller, and then those that they have caused.
+/// Runs each job of the controller once.
 async fn run_controller(root: &ControlContext) {
     let controller = PolicyTransitions { context: root.clone() };
-    for _ in 0..2 {
-        for (key, step) in controller.inputs(&root.store.view()).into_inputs() {
-            controller.run(&key, step).await.unwrap();
-        }
+    for (key, input) in controller.inputs(&root.store.view()).into_inputs() {
+        controller.run(&key, input).await.unwrap();
     }
 }
 
@@ -116,53 +113,4 @@ async fn confirmed_change_can_be_canceled_and_removal_waits_too() {
     world.converge();
     run_controller(&root).await;
     assert_eq!(policy_of(&root, "shop"), None);
-}
-
-#[tokio::test]
-async fn services_of_operators_from_before_policies_are_restricted() {
-    let root = test_context().await;
-    create_shared_network(&root).await;
-    let mut web = stack_service("shop_web", "shop");
-    web.endpoint = spec_with_port("", 8080, PublishMode::Ingress).endpoint;
-    let mut db = stack_service("blog_db", "blog");
-    attach_network(&mut db, "shared", &["db"]);
-    let others =
-        [stack_service("old_web", "old"), spec("loose"), stack_service("bank_web", "bank")];
-    for spec in [web, db].into_iter().chain(others) {
-        create_service(&root, spec).await.unwrap();
-    }
-
-    // The operator of `old` has been removed, and so has one that had no stacks.
-    let mut cluster = root.store.view().cluster().cloned().unwrap();
-    let stacks = vec!["shop".to_owned(), "blog".to_owned()];
-    let role = ClientRole::Operator.into();
-    cluster.api_clients.push(ApiClient { name: "ci".into(), role, stacks, ..Default::default() });
-    let marked = ["old_web", "loose"]
-        .map(|name| Service { legacy_dns_scope: Some(Vec::new()), ..stored_service(&root, name) });
-    let load_old_state = root.store.transact(root.clock.now(), |tx| {
-        marked.iter().try_for_each(|service| tx.update(service.clone()))?;
-        tx.update(cluster.clone())?;
-        Ok::<(), StoreError>(())
-    });
-    load_old_state.await.unwrap();
-
-    run_controller(&root).await;
-    for name in ["shop_web", "blog_db", "old_web", "loose"] {
-        let service = stored_service(&root, name);
-        assert!(!service.may_reach_node_network() && service.legacy_dns_scope.is_none(), "{name}");
-    }
-    assert!(!stored_service(&root, "bank_web").is_restricted());
-    assert_eq!(exported_names(&root.store.view(), &stored_service(&root, "blog_db")), ["blog_db"]);
-    assert_denied(update_policy(&root, allow_request("old", "host-access")).await, "--confirm");
-
-    // A stack keeps its ports. Anything else needs an admin, and locks out the operators until then.
-    assert_eq!(policy_of(&root, "shop").unwrap().permissions, ["port=8080"]);
-    let ci = current_operator(&root);
-    create_service(&ci, stack_service("shop_new", "shop")).await.unwrap();
-    assert!(create_service(&ci, stack_service("blog_new", "blog")).await.is_err());
-    assert_eq!(pending_causes(&root).len(), 1);
-
-    assert_denied(update_policy(&root, allow_request("blog", "")).await, "--allow network=shared");
-    allow(&root, "blog", "network=shared").await;
-    create_service(&current_operator(&root), stack_service("blog_new", "blog")).await.unwrap();
 }
