@@ -231,6 +231,7 @@ fn hostile_repository_changes_nothing(f: &Fixture) {
             "not allowed",
         ),
         ("    build: {context: ., dockerfile_inline: FROM team/private}\n", "team/private"),
+        ("    ports: ['8095:80']\n", "--allow port=8095"),
         (bind_mount, "--allow host-access"),
     ] {
         f.git.push("evil", &(compose("2") + addition));

@@ -61,8 +61,8 @@ impl Releases {
 
         releases.push(0);
         let url = releases.git.http_url("shop");
-        run.ctl("m1", &format!("stack follow -q --interval 5s --credentials git shop {url}"))
-            .unwrap();
+        let flags = "-q --interval 5s --credentials git --allow domain=shop.test";
+        run.ctl("m1", &format!("stack follow {flags} shop {url}")).unwrap();
         releases
     }
 

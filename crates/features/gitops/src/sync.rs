@@ -73,6 +73,18 @@ impl Failure {
             Self::RegistryAuth(_) | Self::Status(_) => true,
         }
     }
+
+    /// Returns the permissions that the stack's policy lacks, if that is why the commit has failed.
+    fn missing_permissions(&self) -> Vec<String> {
+        match self {
+            Self::Deploy(DeployError::Call(CallError::Rejected(status)))
+                if ErrorReason::from_status(status) == ErrorReason::MissingPermissions =>
+            {
+                ErrorReason::cause(status).split_whitespace().map(str::to_owned).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// Returns whether an image was rejected only because its registry or the scanner did not supply a
@@ -139,6 +151,7 @@ impl Syncer {
 
         let Err(failure) = run.execute().await else { return Ok(Outcome::Completed) };
         let error = failure.to_string();
+        run.attempt.missing_permissions = failure.missing_permissions();
         let commit = &run.attempt.commit;
 
         // If the ref could not be resolved, there is no commit to reject.
@@ -322,9 +335,20 @@ fn is_rolled_back_since(service: &Service, time: UnixTime) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_access::error::ApiError;
     use swarm_client::image::ImageError;
 
     use super::*;
+
+    #[test]
+    fn denial_of_the_policy_carries_the_missing_permissions() {
+        let missing = vec!["port=8080".to_owned(), "domain=shop.test".to_owned()];
+        let denial = ApiError::MissingPermissions("denied".to_owned(), missing.clone());
+        let failure = Failure::from(CallError::Rejected(denial.into()));
+
+        assert!(!failure.is_temporary());
+        assert_eq!(failure.missing_permissions(), missing);
+    }
 
     #[tokio::test]
     async fn failed_build_is_retried_only_if_the_disk_is_full() {

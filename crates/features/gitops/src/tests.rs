@@ -41,7 +41,7 @@ fn begin(root: &ControlContext, commit: &str) -> (ControlContext, SyncAttempt) {
     let mut context = root.clone();
     context.client = swarm_control::policy::controller(&root.store.view(), &stored(root, "shop"));
     let StackFollow { sync_id, requests, .. } = state(root);
-    (context, SyncAttempt { sync_id, requests, commit: commit.into(), warnings: Vec::new() })
+    (context, SyncAttempt { sync_id, requests, commit: commit.into(), ..Default::default() })
 }
 
 async fn finish(sync: &(ControlContext, SyncAttempt), spec: StackSpec) -> Result<(), String> {
@@ -265,22 +265,34 @@ async fn operator_cannot_use_the_host_access_of_a_repository() {
 }
 
 #[tokio::test]
-async fn built_in_policy_suits_an_ordinary_application_until_an_operator_is_added() {
+async fn repository_uses_only_the_ports_domains_and_networks_that_an_admin_allowed() {
     let root = test_context().await;
-    let published = |port| {
-        let endpoint = spec_with_port("", port, PublishMode::Ingress).endpoint;
-        shop_with(|stack| web(stack).endpoint = endpoint)
+    let spec = Some(NetworkSpec { annotations: annotations("shared"), ..Default::default() });
+    let request = CreateNetworkRequest { spec: spec.clone() };
+    swarm_control::network::create(&root, request).await.unwrap();
+
+    let commit = |port, host: &str| {
+        shop_with(|stack| {
+            let spec = spec.clone();
+            stack.networks.push(NetworkDeclaration { spec, external: true, ..Default::default() });
+
+            let service = web(stack);
+            service.endpoint = spec_with_port("", port, PublishMode::Ingress).endpoint;
+            service.routes = vec![swarm_spec::route::parse(host).unwrap()];
+            let shared = NetworkAttachmentConfig { target: "shared".into(), ..Default::default() };
+            service.task.as_mut().unwrap().networks.push(shared);
+        })
     };
     follow(&root, repository()).await.unwrap();
-    finish(&begin(&root, "a"), published(8080)).await.unwrap();
-    assert!(finish(&begin(&root, "b"), published(22)).await.unwrap_err().contains("port=22"));
-    assert!(swarm_control::policy::stored(&root.store.view(), "shop").is_none());
+    let error = finish(&begin(&root, "a"), commit(8080, "shop.test")).await.unwrap_err();
+    assert!(error.contains("--allow port=8080,domain=shop.test,network=shared shop"), "{error}");
 
-    // This stores the built-in permissions too.
-    allow(&root, "shop", "priority").await;
-    let operator = add_operator(&root, &["shop"]).await;
-    deploy(&operator, published(8080)).await.unwrap();
-    assert!(deploy(&operator, published(8081)).await.unwrap_err().contains("port=8081"));
+    allow(&root, "shop", "port=8080 domain=shop.test network=shared").await;
+    finish(&begin(&root, "a"), commit(8080, "shop.test")).await.unwrap();
+    assert!(!stored::<Service>(&root, "shop_web").may_reach_node_network());
+
+    let error = finish(&begin(&root, "b"), commit(8081, "bank.test")).await.unwrap_err();
+    assert!(error.contains("--allow port=8081,domain=bank.test shop"), "{error}");
 }
 
 #[tokio::test]
@@ -300,7 +312,7 @@ async fn repository_needs_a_permission_to_route_every_host() {
     let routed = |route: &str| {
         shop_with(|stack| web(stack).routes = vec![swarm_spec::route::parse(route).unwrap()])
     };
-    follow(&root, repository()).await.unwrap();
+    follow_with(&root, repository(), "domain=*").await.unwrap();
     finish(&begin(&root, "a"), routed("shop.test")).await.unwrap();
     let error = finish(&begin(&root, "b"), routed("*")).await.unwrap_err();
     assert!(error.contains("--allow catch-all-routes"), "{error}");

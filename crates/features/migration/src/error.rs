@@ -51,6 +51,7 @@ impl From<ApiError> for Incomplete {
             | ApiError::Conflict(_)
             | ApiError::Unsupported(_)
             | ApiError::Denied(_)
+            | ApiError::MissingPermissions(..)
             | ApiError::Untrusted(..) => Self::Rejected(message),
             ApiError::Verifying => Self::Waiting(message),
             _ => Self::Unavailable(message),

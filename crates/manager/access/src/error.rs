@@ -39,6 +39,10 @@ pub enum ApiError {
     /// The caller is not authorized.
     #[error("{0}")]
     Denied(String),
+    /// The policy of a stack does not allow the request. Contains the message, and the permissions
+    /// that an admin would have to add, such as `port=8080`.
+    #[error("{0}")]
+    MissingPermissions(String, Vec<String>),
     /// An image of the named object violates the trust policy.
     #[error("{0}: {1}")]
     Untrusted(String, Box<Violation>),
@@ -82,6 +86,7 @@ impl ApiError {
         | Self::AlreadyExists(message)
         | Self::Conflict(message)
         | Self::Unsupported(message)
+        | Self::MissingPermissions(message, _)
         | Self::Untrusted(message, _)
         | Self::Denied(message) = &mut self
             && !location.is_empty()
@@ -139,6 +144,10 @@ impl From<ApiError> for Status {
             }
             ApiError::Unsupported(_) => Self::unimplemented(message),
             ApiError::Denied(_) => Self::permission_denied(message),
+            ApiError::MissingPermissions(_, permissions) => {
+                let cause = permissions.join(" ");
+                ErrorReason::MissingPermissions.status(Code::PermissionDenied, message, &cause)
+            }
             ApiError::Untrusted(_, violation) => {
                 let cause = violation.reason.label();
                 ErrorReason::ImageUntrusted.status(Code::PermissionDenied, message, cause)

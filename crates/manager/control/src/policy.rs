@@ -26,7 +26,7 @@ use std::sync::LazyLock;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::policy::{ANY, Permission, PermissionKind, grant_command};
+use swarm_api::policy::{Permission, PermissionKind, grant_command};
 use swarm_api::stack::stack_of;
 use swarm_api::{
     ApiClient, Cluster, Network, PolicyTransition, Secret, Service, Stack, StackPolicy, Task,
@@ -39,20 +39,10 @@ use self::host_inputs::HostInputs;
 use crate::operator::ownership::members;
 use crate::operator::{check_stack, restricted_client};
 
-/// The policy of a followed stack that has no stored one.
-/// An ordinary application needs no further permission.
-static REPOSITORY_POLICY: LazyLock<StackPolicy> = LazyLock::new(|| {
-    StackPolicy::from_iter([
-        PermissionKind::Builds.into(),
-        PermissionKind::NodeNetwork.into(),
-        Permission::new(PermissionKind::Domain, ANY),
-        Permission::new(PermissionKind::Network, ANY),
-        Permission::new(PermissionKind::Port, "80"),
-        Permission::new(PermissionKind::Port, "443"),
-        // Nodes do not report the owners of higher ports, so only an admin can tell that one is free.
-        Permission::new(PermissionKind::Port, "1024-32767"),
-    ])
-});
+/// The policy of a followed stack that has no stored one. An admin adds the ports, domains and
+/// networks, usually those of the first commit.
+static REPOSITORY_POLICY: LazyLock<StackPolicy> =
+    LazyLock::new(|| StackPolicy::from_iter([Permission::from(PermissionKind::Builds)]));
 
 /// Returns the policy that an admin has stored for `stack`.
 pub fn stored<'v>(view: &'v View, stack: &str) -> Option<&'v StackPolicy> {
@@ -141,9 +131,10 @@ fn denial(stack: &str, subject: &str, permissions: &[Permission]) -> ApiError {
     let raises_level = permissions.iter().any(|needed| needed.kind == PermissionKind::HostAccess);
     let effect =
         if raises_level { ", after which operators can only scale and restart it" } else { "" };
-    ApiError::Denied(format!(
+    let message = format!(
         "the policy of stack {stack} does not allow {subject}: an admin can run '{command}'{effect}"
-    ))
+    );
+    ApiError::MissingPermissions(message, permissions.iter().map(Permission::to_string).collect())
 }
 
 /// Rejects a new policy that the existing services violate, and updates the restrictions of the

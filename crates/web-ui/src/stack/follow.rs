@@ -49,7 +49,7 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
         spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
     let registry_hint = "For private images: the name of a secret with a Docker config.json.";
-    let allow_hint = "Added to the policy of the stack, one per line, such as secret=db_password.";
+    let allow_hint = "What the stack may use, one per line, such as port=8080 or domain=shop.test.";
     html! {
         (lines("variables", "Variables", &variables.join("\n"), "One NAME=VALUE per line."))
         (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))

@@ -1,24 +1,26 @@
 //! `swarmctl stack sync`, `resume`, `suspend` and `unfollow`, and waiting for a requested sync.
 
+use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::gitops::short_commit;
+use swarm_api::policy::{Permission, PermissionKind};
 use swarm_api::{FollowStatus, Kind, Service, StackFollow, SyncState};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::watch::{Watch, select_all};
 use swarm_rpc::{
     FollowResponse, GetStackRequest, ResumeStackRequest, SuspendStackRequest, SyncStackRequest,
-    UnfollowStackRequest, WatchRequest,
+    UnfollowStackRequest, UpdateStackPolicyRequest, WatchRequest,
 };
 use tokio::time::{sleep, timeout};
 
 use super::list_stack_services;
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
-use crate::output;
 use crate::view::progress::{self, TimeoutFlag};
+use crate::{input, output};
 
 /// Time after which the status is read again if the watch reports nothing or fails.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -98,12 +100,17 @@ impl WaitFlags {
             return Ok(output::line(stack)?);
         }
 
-        let number = response.follow.map_or(0, |follow| follow.requests);
-        let limit = self.timeout.limit().unwrap_or(Duration::MAX);
-        let Ok(result) = timeout(limit, self.wait_for_sync(client, stack, number)).await else {
-            bail!("timed out: the sync continues in the background");
-        };
-        report(stack, &result?)?;
+        // Only an admin can change the policy, and this flag shows that one selected the repository.
+        let follow = response.follow.unwrap_or_default();
+        let can_confirm = follow.sign_builds && stdin().is_terminal();
+
+        let mut status = self.wait_with_timeout(client, stack, follow.requests).await?;
+        while can_confirm && allow_first_commit(client, stack, &status).await? {
+            let response = call!(client, sync_stack, SyncStackRequest { stack: stack.to_owned() })?;
+            let number = response.follow.map_or(0, |follow| follow.requests);
+            status = self.wait_with_timeout(client, stack, number).await?;
+        }
+        report(stack, &status)?;
 
         let services = list_stack_services(client, stack).await?;
         let targets = wait_targets(&services, &before);
@@ -111,6 +118,19 @@ impl WaitFlags {
             return Ok(());
         }
         progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+    }
+
+    async fn wait_with_timeout(
+        &self,
+        client: &Client,
+        stack: &str,
+        number: u64,
+    ) -> Result<FollowStatus> {
+        let limit = self.timeout.limit().unwrap_or(Duration::MAX);
+        let Ok(result) = timeout(limit, self.wait_for_sync(client, stack, number)).await else {
+            bail!("timed out: the sync continues in the background");
+        };
+        result
     }
 
     /// Returns the status after the sync for request `number`.
@@ -156,6 +176,41 @@ impl WaitFlags {
     }
 }
 
+/// Shows what the first commit needs, and adds it to the stack's policy if the user confirms.
+/// Returns whether the policy was changed.
+async fn allow_first_commit(client: &Client, stack: &str, status: &FollowStatus) -> Result<bool> {
+    let allow = needs_of_first_commit(status).to_vec();
+    if allow.is_empty() {
+        return Ok(false);
+    }
+
+    output::diagnostic(format_args!("The first commit of stack {stack} needs these permissions:"));
+    for permission in &allow {
+        output::diagnostic(format_args!("  {permission}"));
+    }
+    let warning = "Anyone who can push to the repository will be able to use them";
+    if !input::confirm_with_hint(warning, "'stack follow --allow'").await? {
+        return Ok(false);
+    }
+
+    let request = UpdateStackPolicyRequest { stack: stack.to_owned(), allow, ..Default::default() };
+    call!(client, update_stack_policy, request)?;
+    Ok(true)
+}
+
+/// Returns the permissions to offer in a prompt: those that the first commit lacks, if they are all
+/// ports, domains and networks. An admin must type any other, such as `host-access`.
+fn needs_of_first_commit(status: &FollowStatus) -> &[String] {
+    let Some(failure) = &status.failure else { return &[] };
+    let is_first = status.applied_commit.is_empty() && status.state() == SyncState::Failed;
+
+    let offered = [PermissionKind::Port, PermissionKind::Domain, PermissionKind::Network];
+    let is_offered =
+        |text: &String| text.parse::<Permission>().is_ok_and(|need| offered.contains(&need.kind));
+    let missing = failure.missing_permissions.as_slice();
+    if is_first && missing.iter().all(is_offered) { missing } else { &[] }
+}
+
 /// Returns what to wait for. `before` has the services of the stack before the sync.
 fn wait_targets(services: &[Service], before: &[Service]) -> Vec<WaitTarget> {
     // The job of a `service run` or `debug` session says nothing about the commit.
@@ -196,6 +251,27 @@ mod tests {
     use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, one_off, service_spec};
 
     use super::*;
+
+    #[test]
+    fn offers_only_the_ports_domains_and_networks_of_the_first_commit() {
+        for (applied_commit, missing, is_offered) in [
+            ("", "port=8080 domain=shop.test network=proxy", true),
+            ("", "port=8080 secret=db_password", false),
+            ("", "host-access", false),
+            ("abc", "port=8080", false),
+        ] {
+            let missing_permissions = missing.split(' ').map(str::to_owned).collect();
+            let status = FollowStatus {
+                state: SyncState::Failed.into(),
+                applied_commit: applied_commit.into(),
+                failure: Some(swarm_api::SyncError { missing_permissions, ..Default::default() }),
+                ..FollowStatus::default()
+            };
+
+            let expected = if is_offered { missing } else { "" };
+            assert_eq!(needs_of_first_commit(&status).join(" "), expected);
+        }
+    }
 
     #[test]
     fn does_not_wait_for_one_off_jobs() {

@@ -19,7 +19,7 @@ fn in_stack(stack: &str, mut spec: ServiceSpec) -> ServiceSpec {
 }
 
 fn is_denied<T>(result: Result<T, ApiError>) -> bool {
-    matches!(result, Err(ApiError::Denied(_)))
+    matches!(result, Err(ApiError::Denied(_) | ApiError::MissingPermissions(..)))
 }
 
 #[tokio::test]

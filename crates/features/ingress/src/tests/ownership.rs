@@ -322,7 +322,7 @@ async fn port_of_a_service_is_not_shared_on_another_address() {
 
 #[tokio::test]
 async fn port_of_a_process_is_not_shared_on_another_address() {
-    let mut fixture = Fixture::new().await;
+    let fixture = Fixture::new().await;
     let host_ip = "127.0.0.1".to_owned();
     let owner = PortOwner { port: PORTS[0], host_ip, name: "nginx".into(), ..Default::default() };
     fixture.world.edit::<Node>("n1", |node| {
@@ -335,20 +335,6 @@ async fn port_of_a_process_is_not_shared_on_another_address() {
         let error = deploy(&current_operator(&fixture.root), stack).await.unwrap_err();
         assert!(error.to_string().contains("is used by nginx"), "{address}: {error}");
     }
-}
-
-#[tokio::test]
-async fn built_in_policy_allows_no_port_whose_owner_is_unknown() {
-    let root = test_context().await;
-    follow_sso(&root).await;
-    let controller = sso_controller(&root);
-
-    for port in [0, 32_768, 65_535] {
-        let stack = stack_with("sso", Claim::Port(port, PublishMode::Host));
-        let error = deploy(&controller, stack).await.unwrap_err();
-        assert!(error.to_string().contains("--allow port="), "{error}");
-    }
-    deploy(&controller, stack_with("sso", Claim::Port(32_767, PublishMode::Host))).await.unwrap();
 }
 
 #[tokio::test]

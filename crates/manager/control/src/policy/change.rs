@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::constraint::Constraint;
 use swarm_api::image_access::owns_repository;
-use swarm_api::object::Stored;
 use swarm_api::policy::{Permission, PermissionKind};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
@@ -59,26 +58,7 @@ pub(crate) fn assign_operator(
     stack: &str,
     allow: &[String],
 ) -> Result<(), ApiError> {
-    let view = tx.view();
-    let mut old = super::effective(view, stack).cloned().unwrap_or_default();
-    let is_new = super::stored(view, stack).is_none();
-
-    // The first operator must not inherit the wide built-in policy of a followed stack, even if an
-    // unrelated change has stored it. The repository must remain able to build its images.
-    let built_in = &super::REPOSITORY_POLICY.permissions;
-    let is_wide = (is_new || !old.had_operators)
-        && built_in.iter().all(|permission| old.permissions.contains(permission));
-    if is_wide {
-        old.permissions.retain(|permission| !built_in.contains(permission));
-        if members::<Service>(view, stack).any(has_build_label) {
-            old.add(&PermissionKind::Builds.into());
-        }
-    }
-
-    if is_new || is_wide {
-        old = initial_policy(view, stack, old);
-    }
-    replace(tx, &old, &allow_request(stack, allow))
+    update(tx, &allow_request(stack, allow))
 }
 
 /// Adds the permissions in `allow` for a stack that has just been followed. The built-in policy
@@ -133,10 +113,6 @@ pub(super) fn operators<'a>(
 
 pub(super) fn allow_request(stack: &str, allow: &[String]) -> UpdateStackPolicyRequest {
     UpdateStackPolicyRequest { stack: stack.into(), allow: allow.to_vec(), ..Default::default() }
-}
-
-fn has_build_label(service: &Service) -> bool {
-    service.labels().is_some_and(|labels| labels.contains_key(stack::BUILD_LABEL))
 }
 
 fn is_inherited(permission: &Permission) -> bool {

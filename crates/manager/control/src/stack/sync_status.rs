@@ -119,6 +119,7 @@ fn record(
                 commit: attempt.commit.clone(),
                 message: escape_and_truncate(error, MAX_ERROR_BYTES),
                 occurred_at: Some(now.into()),
+                missing_permissions: attempt.missing_permissions.clone(),
             };
             if outcome != SyncOutcome::Started {
                 status.completed_requests = status.completed_requests.max(attempt.requests);
@@ -174,6 +175,7 @@ pub fn record_deployment(
             commit: status.applied_commit.clone(),
             message: escape_and_truncate(&message, MAX_ERROR_BYTES),
             occurred_at: outcome.finished_at,
+            missing_permissions: Vec::new(),
         });
         (SyncState::Synced, SyncState::Failed)
     } else if previous.is_failure() {

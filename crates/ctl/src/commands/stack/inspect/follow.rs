@@ -49,7 +49,7 @@ struct ErrorDetails {
 }
 
 impl From<SyncError> for ErrorDetails {
-    fn from(SyncError { commit, message, occurred_at }: SyncError) -> Self {
+    fn from(SyncError { commit, message, occurred_at, .. }: SyncError) -> Self {
         Self { commit, message, occurred_at: rfc3339(occurred_at.as_ref()) }
     }
 }
