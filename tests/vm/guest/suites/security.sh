@@ -1,4 +1,4 @@
-# Tests the trust boundaries in SECURITY.md that are enforced by the kernel or by cgroups.
+# Tests the trust boundaries of the threat model that are enforced by the kernel or by cgroups.
 
 CANARY=/tmp/canary
 export SWARM_CONFIG=/tmp/swarmctl-config

@@ -1,4 +1,4 @@
-//! Every claim in `SECURITY.md` must reference at least one test, and every referenced test must
+//! Every claim in the threat model must reference at least one test, and every referenced test must
 //! exist.
 //!
 //! Claims are the rows of tables with `Tests` as the last column header.
@@ -6,7 +6,7 @@
 use crate::tidy::tree::Tree;
 use crate::tidy::violation::Violation;
 
-const THREAT_MODEL: &str = "SECURITY.md";
+const THREAT_MODEL: &str = "docs/design/threat-model.md";
 const TESTS_COLUMN: &str = "Tests";
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
