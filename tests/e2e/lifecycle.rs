@@ -21,8 +21,18 @@ fn failed_hook_reports_its_output(cluster: &Cluster) {
     cluster.create_idle("slow", "--stop-grace-period 1s --pre-stop 'sleep 99'");
     cluster.wait_running("m1", "slow", 1);
     cluster.shell("m1", "swarmctl service update -d --force --pre-stop '' slow").ok();
-    cluster.wait_task_error("m1", "failing", "post_start hook 1 failed: exit code 3: no table");
-    cluster.wait_task_error("m1", "hanging", "post_start hook 1 failed: timed out after 1s: stuck");
+
+    for (service, reason, output) in
+        [("failing", "exit code 3", "no table"), ("hanging", "timed out after 1s", "stuck")]
+    {
+        let error = format!("post_start hook 1 failed: {reason}");
+        let task = cluster.wait_task_error("m1", service, &error);
+        assert!(!task.error.contains(output), "{}", task.error);
+
+        let log = cluster.shell("m1", &format!("swarmctl service logs {service} 2>&1")).ok();
+        assert!(log.contains(&format!("post_start-1: {output}")), "{log}");
+    }
+
     let stopped = cluster.wait_task_error("m1", "slow", "pre_stop hook 1 failed: timed out");
     assert_eq!(stopped.current_state, "Shutdown");
 }

@@ -71,8 +71,8 @@ fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
     };
     shell("m1", PLANT).ok();
     cluster.wait_running("m1", "app", 3);
-    cluster.wait_task_error("m1", "sick", "sentinel-health");
-    cluster.wait_task_error("m1", "hook_app", "sentinel-hook");
+    cluster.wait_task_error("m1", "sick", "unhealthy container");
+    cluster.wait_task_error("m1", "hook_app", "hook 1 failed");
     cluster.wait_task_error("m1", "job", "sentinel-command");
 
     remote("admin", "support-bundle -o all.tar.gz").ok();

@@ -1,15 +1,25 @@
-//! Reads the last log lines of a task, to show them with its failure.
+//! Reads the last log lines of a task and the output of its health check, to show them with its
+//! failure.
 //!
-//! They come from the log API or the history, with the rights of the client. Problems, outcomes,
-//! notifications and support bundles therefore never contain the output of a container.
+//! They come from the log API, the history or the task's node, with the rights of the client.
+//! Problems, outcomes, notifications and support bundles therefore never contain the output of a
+//! container.
 
 use std::time::SystemTime;
 
-use swarm_rpc::{HistoryRange, ListFailuresRequest, SubscribeLogsRequest, log_tail};
+use swarm_api::sanitize;
+use swarm_docker_types::container::HealthcheckResult;
+use swarm_rpc::{
+    GetTaskRequest, HistoryRange, ListFailuresRequest, SubscribeLogsRequest, log_tail,
+};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::Client;
+use crate::engine::Engine;
+use crate::{Client, call};
+
+/// Maximum length of the output of a health check, in bytes.
+const MAX_CHECK_OUTPUT_BYTES: usize = 400;
 
 /// A log that the client may read has not arrived, as when its node is slow or down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +62,18 @@ impl Client {
         response.into_inner().failures.pop().map(|failure| failure.log_lines).unwrap_or_default()
     }
 
+    /// Returns the output of a task's failing health check as one escaped line. Returns `None` if
+    /// the check passes, if the container is gone, or if the client may not `exec` into it.
+    pub async fn failed_check_output(&self, task_id: &str) -> Option<String> {
+        let request = GetTaskRequest { task: task_id.to_owned() };
+        let task = call!(self, get_task, request).ok()?.task?;
+        let container = task.status?.container?;
+
+        let engine = Engine::new(self, Some(&task.node_id));
+        let inspect = engine.inspect_container(&container.container_id).await.ok()?;
+        last_failure_output(&inspect.state.health.as_ref()?.log)
+    }
+
     /// Returns the latest lines that mention an error, of those that the tasks of a service have
     /// written `since`. A log that is denied yields no lines.
     pub async fn logged_errors(
@@ -87,5 +109,34 @@ impl Client {
             Ok(Err(_)) | Err(_) => Err(LogUnavailable),
         };
         (tail, result)
+    }
+}
+
+/// Returns the latest output since a check has last passed. A check that was killed with its
+/// container has none, so the one before it is used.
+fn last_failure_output(checks: &[HealthcheckResult]) -> Option<String> {
+    let failures = checks.iter().rev().take_while(|check| check.exit_code != 0);
+    let output = failures.map(|check| check.output.trim()).find(|output| !output.is_empty())?;
+
+    let mut line = sanitize::escape_single_line(output).into_owned();
+    sanitize::truncate_middle(&mut line, MAX_CHECK_OUTPUT_BYTES);
+    Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_the_output_only_of_a_check_that_still_fails() {
+        let check = |exit_code, output: &str| HealthcheckResult {
+            exit_code,
+            output: output.to_owned(),
+            ..HealthcheckResult::default()
+        };
+
+        let failing = [check(1, "old"), check(1, "no\nroute\n"), check(137, "")];
+        assert_eq!(last_failure_output(&failing).as_deref(), Some("no\\nroute"));
+        assert_eq!(last_failure_output(&[check(1, "starting"), check(0, "fine")]), None);
     }
 }

@@ -94,7 +94,7 @@ pub struct ContainerState {
     /// Start time in nanoseconds since the Unix epoch, or `None` if not started.
     pub started_at: Option<u64>,
     pub health: HealthState,
-    /// Single-line error from the last health check. Empty if the check passed.
+    /// Why the last health check failed, without its output. Empty if the check passed.
     pub health_failure: String,
     pub health_log: Arc<HealthLog>,
     pub(crate) record: Arc<Record>,

@@ -33,10 +33,7 @@ impl LogTails {
             // The entry of a log beyond the limit stays as it is.
             let is_new = tails.insert(id.clone(), Err(LogUnavailable)).is_none();
             if is_new && reads.len() < MAX_TASKS {
-                reads.push(async move {
-                    let result = timeout_at(deadline, client.last_log_lines(id)).await;
-                    (id.clone(), result.unwrap_or(Err(LogUnavailable)))
-                });
+                reads.push(async move { (id.clone(), read_lines(client, id, deadline).await) });
             }
         }
 
@@ -66,6 +63,25 @@ impl LogTails {
         };
         format!("{lines}    {}", problem.remedy)
     }
+}
+
+/// Returns the last log lines of a task, followed by the output of its health check if that fails.
+async fn read_lines(
+    client: &Client,
+    task_id: &str,
+    deadline: Instant,
+) -> Result<Vec<String>, LogUnavailable> {
+    let check_deadline = deadline.min(Instant::now() + swarm_rpc::log_tail::TIMEOUT);
+    let (log, check) = tokio::join!(
+        timeout_at(deadline, client.last_log_lines(task_id)),
+        timeout_at(check_deadline, client.failed_check_output(task_id)),
+    );
+
+    let mut lines = log.unwrap_or(Err(LogUnavailable))?;
+    if let Ok(Some(output)) = check {
+        lines.push(format!("health check: {output}"));
+    }
+    Ok(lines)
 }
 
 #[cfg(test)]

@@ -147,8 +147,6 @@ pub struct LifecycleHook {
 pub struct HookOutcome {
     /// `None` if the hook succeeded.
     pub failure: Option<HookFailure>,
-    /// The end of the combined stdout and stderr.
-    pub output: String,
 }
 
 /// The way in which a [`LifecycleHook`] failed.

@@ -177,19 +177,14 @@ fn append_log(entry: &ContainerEntry, failing_streak: u32, result: CheckResult) 
     *log = Arc::new(HealthLog { failing_streak, checks });
 }
 
-/// Returns the exit status and the last output line of a failed check, or `None` if it passed.
+/// Returns the exit status of a failed check, or `None` if it passed. The output is omitted, because
+/// it may contain secrets and every role can read a task's error.
 fn describe_failure(result: &ExecResult) -> Option<String> {
-    let status = match result {
-        ExecResult { timed_out: true, .. } => "timed out".to_owned(),
-        ExecResult { code: 0, .. } => return None,
-        ExecResult { code, .. } => format!("exit code {code}"),
-    };
-
-    let mut lines = result.output.rsplit(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    Some(match lines.find(|line| !line.is_empty()) {
-        Some(last) => format!("{status}: {}", excerpt(last)),
-        None => status,
-    })
+    match result {
+        ExecResult { timed_out: true, .. } => Some("timed out".to_owned()),
+        ExecResult { code: 0, .. } => None,
+        ExecResult { code, .. } => Some(format!("exit code {code}")),
+    }
 }
 
 fn or_default(time: Option<Duration>, default: Duration) -> Duration {
@@ -317,17 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn failure_reason_includes_last_output_line() {
+    fn failure_reason_omits_the_output() {
         let describe = |code, timed_out, output: &str| {
             let output = output.as_bytes().to_vec();
             describe_failure(&ExecResult { code, output, timed_out }).unwrap_or_default()
         };
         assert_eq!(describe(0, false, "fine\n"), "");
-        assert_eq!(describe(7, false, ""), "exit code 7");
-        let expected = "exit code 1: no \\u{1b}[31mroute";
-        assert_eq!(describe(1, false, "trying\r\nno \x1b[31mroute\r\n\n"), expected);
-        assert_eq!(describe(124, true, "trying"), "timed out: trying");
-        assert!(describe(1, false, &"x".repeat(1 << 16)).len() < 200);
+        assert_eq!(describe(7, false, "wrong password hunter2"), "exit code 7");
+        assert_eq!(describe(124, true, "trying"), "timed out");
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Lifecycle hooks. The shim runs each hook at most once and records its outcome, so these
 //! operations can be interrupted and repeated, also by another daemon.
 
-use std::fmt;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -19,20 +18,12 @@ const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 /// Matches Kubernetes.
 const MIN_SIGNAL_PERIOD: Duration = Duration::from_secs(2);
 
-/// Error returned for a hook that failed.
+/// Error returned for a hook that failed. The hook's output is in the container's log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{} hook {} failed: {failure}", .hook.kind, .hook.number)]
 pub struct HookError {
     hook: HookId,
     failure: HookFailure,
-    output: String,
-}
-
-impl fmt::Display for HookError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { hook: HookId { kind, number }, failure, output } = self;
-        write!(f, "{kind} hook {number} failed: {failure}")?;
-        if output.is_empty() { Ok(()) } else { write!(f, ": {output}") }
-    }
 }
 
 /// Identifies one of a container's hooks.
@@ -48,9 +39,9 @@ impl HookId {
         format!("{}-{}", self.kind, self.number)
     }
 
-    fn to_result(self, HookOutcome { failure, output }: HookOutcome) -> Result<(), HookError> {
-        match failure {
-            Some(failure) => Err(HookError { hook: self, failure, output }),
+    fn to_result(self, outcome: HookOutcome) -> Result<(), HookError> {
+        match outcome.failure {
+            Some(failure) => Err(HookError { hook: self, failure }),
             None => Ok(()),
         }
     }
@@ -108,7 +99,6 @@ impl Engine {
             let hook = LifecycleHook { timeout, ..hook.clone() };
             if let Err(error) = self.run_hook(entry, HookId { kind: PRE_STOP, number }, hook).await
             {
-                // The output is omitted, because it may contain secrets.
                 tracing::warn!(
                     container = record.name,
                     hook = number,
@@ -141,7 +131,7 @@ impl Engine {
 
         // The shim exits with its container, possibly after it has run the hook for another daemon.
         let recorded = self.recorded_outcome(entry, id).await;
-        let unknown = HookOutcome { failure: Some(failure), output: String::new() };
+        let unknown = HookOutcome { failure: Some(failure) };
         id.to_result(recorded.unwrap_or(unknown))
     }
 

@@ -221,7 +221,7 @@ async fn health_state_tracks_check_results() {
     };
     wait_for_state(HealthState::Unhealthy).await;
     let failure = || node.engine.inspect(&container.id).unwrap().health_failure;
-    assert_eq!(failure(), "exit code 1: not yet");
+    assert_eq!(failure(), "exit code 1");
     let touch = ["touch", "/healthy"].map(str::to_owned).to_vec();
     let touch = ExecSpec { cmd: touch, ..ExecSpec::default() };
     node.engine.exec(&container.id, touch).await.unwrap();

@@ -9,7 +9,7 @@ use regex::Regex;
 use swarm_spec::volume_credentials::REDACTED;
 
 /// Forms of secrets. The first group of each expression is removed.
-const PATTERNS: [&str; 8] = [
+const PATTERNS: [&str; 6] = [
     // Join tokens, unlock keys and recovery keys.
     r"(SWM(?:TKN|KEY|SNAP)-[0-9A-Za-z+/=_-]+)",
     r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\z))",
@@ -18,10 +18,6 @@ const PATTERNS: [&str; 8] = [
     r#"://[^ \n"?]*\?([^ \n"]+)"#,
     r#"(?i-u:pass|secret|token|credential|[_-]key|apikey)[A-Za-z_-]*=(\\?"[^"\n]*"|[^ \n,"]+)"#,
     r"(?:Bearer|Basic) ([0-9A-Za-z+/=._~-]{8,})",
-    // The error of an unhealthy task ends with output of the container.
-    r"unhealthy container: (?:exit code -?[0-9]+|timed out): (.+)",
-    // So does that of a hook.
-    r"hook [0-9]+ failed: (.+)",
 ];
 /// Maximum total size of the values to search for, in bytes. The automaton takes tens of bytes for
 /// each.
@@ -106,9 +102,7 @@ mod tests {
             (r#"{"m":"token=\"a b\""}"#, "{\"m\":\"token=#\"}"),
             ("API_TOKEN=\"a b\" next", "API_TOKEN=# next"),
             ("-----BEGIN EC PRIVATE KEY-----\nabc\n-----END EC PRIVATE KEY-----\nx", "#\nx"),
-            ("post_start hook 1 failed: exit code 1: pw", "post_start hook 1 failed: #"),
             ("Authorization: Bearer abcdefghij", "Authorization: Bearer #"),
-            ("unhealthy container: exit code 1: out\nx", "unhealthy container: exit code 1: #\nx"),
             (
                 "pull web@sha256:0a from https://host/v2/",
                 "pull web@sha256:0a from https://host/v2/",

@@ -13,7 +13,7 @@ use super::{ContainerController, fatal, to_exit};
 use crate::tasks::controller::StepError;
 use crate::tasks::lease;
 
-/// Follows the output of a health check, which looks the same for a slow start as for a broken one.
+/// Follows the failure of a health check, which looks the same for a slow start as for a broken one.
 const NEVER_HEALTHY: &str = "the check has never passed: raise its start period if the application starts slowly, or its \
      timeout if the check itself is slow";
 /// Time to wait for the engine to notice that a container has exited, in case a hook failed only

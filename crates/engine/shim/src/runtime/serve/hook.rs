@@ -8,9 +8,12 @@ use nix::unistd::Pid;
 
 use super::Server;
 use super::client::ClientState;
+use crate::exit::now_nanos;
+use crate::log::writer::Writer;
+use crate::log::{LineSplitter, LogStream};
 use crate::wire::{HookFailure, HookOutcome, LifecycleHook};
 
-/// Number of bytes that are kept from the end of a hook's output.
+/// Number of bytes from the end of a failed hook's output that are written to the container's log.
 const OUTPUT_TAIL_LEN: usize = 600;
 
 /// A hook that has been requested.
@@ -47,11 +50,18 @@ impl HookRun {
         self.failure.get_or_insert(failure);
     }
 
+    /// Writes the end of the output to the container's log, with the hook's name before each line.
+    fn log_output(&self, log: &mut Writer) {
+        let mut splitter = LineSplitter::new(LogStream::Stderr);
+        for line in String::from_utf8_lossy(self.output.trim_ascii()).lines() {
+            splitter.feed(format!("{}: {line}\n", self.name).as_bytes(), now_nanos(), log);
+        }
+        log.flush();
+    }
+
     fn outcome_json(&self) -> Vec<u8> {
-        let output = String::from_utf8_lossy(self.output.trim_ascii()).into_owned();
         // Serializing strings and numbers cannot fail.
-        serde_json::to_vec(&HookOutcome { failure: self.failure.clone(), output })
-            .unwrap_or_default()
+        serde_json::to_vec(&HookOutcome { failure: self.failure.clone() }).unwrap_or_default()
     }
 }
 
@@ -106,6 +116,10 @@ impl Server {
         hook.deadline = None;
         if code != 0 {
             hook.fail(HookFailure::Exited(code));
+        }
+
+        if hook.failure.is_some() {
+            hook.log_output(&mut self.log);
         }
         self.report_hook(index);
     }
