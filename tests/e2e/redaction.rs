@@ -1,6 +1,8 @@
 //! Data that must be hidden from viewers, operators and the read-only socket: build secrets, volume
 //! credentials, data from inside a container, and the logs of standalone containers.
 
+mod routes;
+
 use std::process::{Command, Stdio};
 
 use support::docker::Docker;
@@ -156,14 +158,28 @@ fn start_service_with_secrets(fixture: &Fixture) -> String {
     fixture.shell("swarmctl ps -q --no-trunc").ok()
 }
 
+/// Creates the service `bank_sick`, whose health check prints [`MARKER`] and fails. Returns the ID of
+/// its container.
+fn fail_health_check(fixture: &Fixture) -> String {
+    let create = "swarmctl service create -q --name bank_sick --secret bank_key \
+        --label com.docker.stack.namespace=bank --restart-condition none --stop-signal KILL \
+        --health-cmd 'cat /run/secrets/bank_key; exit 7' --health-interval 100ms bank/db";
+    let outcome = fixture.shell(create);
+    assert!(outcome.stderr.contains("unhealthy container: exit code 7"), "{outcome:#?}");
+    assert!(outcome.stderr.contains(&format!("| health check: {MARKER}")), "{outcome:#?}");
+
+    fixture.shell("swarmctl ps -aq --no-trunc --filter name=bank_sick").ok()
+}
+
 #[test]
-#[ignore = "needs root, ps"]
+#[ignore = "needs root, curl, ps"]
 fn data_from_inside_a_container_needs_the_right_to_exec() {
     let fixture = Fixture::new();
     fixture.create_client("viewer", "--role viewer");
     fixture.create_client("shop", "--role operator --stack shop");
     fixture.create_client("bank", "--role operator --stack bank");
     let id = start_service_with_secrets(&fixture);
+    let failed_id = fail_health_check(&fixture);
 
     for command in ["top", "diff", "inspect"] {
         let output = fixture.ctl("bank", &format!("container {command} {id}")).ok();
@@ -173,9 +189,12 @@ fn data_from_inside_a_container_needs_the_right_to_exec() {
     let error = fixture.ctl("bank", &format!("container top {id} {options}")).failure();
     assert!(error.contains("only admins can pass options"), "{error}");
 
-    assert_routes_hide_marker(&fixture, &id);
+    let services = [("bank_db", id.as_str()), ("bank_sick", failed_id.as_str())];
+    routes::assert_all_hide_marker(&fixture, &services);
     for client in ["viewer", "shop"] {
-        assert_commands_hide_marker(&fixture, client, &id);
+        for (service, container) in services {
+            assert_commands_hide_marker(&fixture, client, service, container);
+        }
     }
 
     let inspect = fixture.read_only.get(&format!("/containers/{id}/json")).unwrap().body;
@@ -183,44 +202,26 @@ fn data_from_inside_a_container_needs_the_right_to_exec() {
     assert_eq!(inspect["State"]["Health"]["Status"], "healthy");
 }
 
-/// Requests every route of the Docker API that is open to viewers, except for those of plugins and
-/// of single configs and volumes. `id` is the container of `bank_db`.
-fn assert_routes_hide_marker(fixture: &Fixture, id: &str) {
-    let tasks = fixture.admin.get("/tasks").expect("failed to list tasks").body;
-    let task = tasks[0]["ID"].as_str().expect("the service should have a task");
-    let allowed = format!(
-        "/_ping /version /info /system/df {events} /containers/json?all=1 /containers/{id}/json \
-         /containers/{id}/logs?stdout=1&stderr=1 /containers/{id}/stats?stream=0 /images/json \
-         /images/bank/db/json /networks /networks/ingress /volumes /nodes /nodes/m1 /configs \
-         /secrets /secrets/bank_key /services /services/bank_db /tasks /tasks/{task} \
-         /services/bank_db/logs?stdout=1&stderr=1 /tasks/{task}/logs?stdout=1&stderr=1",
-        events = past_events_path()
-    );
-    let denied = format!("/containers/{id}/top /containers/{id}/changes /images/bank/db/history");
-
-    for (paths, status) in [(allowed, 200), (denied, 403)] {
-        for path in paths.split(' ') {
-            let response = fixture.read_only.get_raw(path).expect("request failed");
-            assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{path}: {response}");
-            assert!(!response.contains(MARKER), "{path}: {response}");
-        }
-    }
-}
-
 /// Runs the commands that show a service or its container, as a client without rights in `bank`.
-fn assert_commands_hide_marker(fixture: &Fixture, client: &str, id: &str) {
+fn assert_commands_hide_marker(fixture: &Fixture, client: &str, service: &str, id: &str) {
     for line in [
         format!("container inspect {id}").as_str(),
-        "ps --no-trunc",
+        "ps -a --no-trunc",
         "image inspect bank/db",
         "secret inspect bank_key",
-        "service inspect bank_db",
-        "service ps --no-trunc bank_db",
-        "service logs bank_db",
+        format!("service inspect {service}").as_str(),
+        format!("service ps --no-trunc {service}").as_str(),
+        format!("service logs {service}").as_str(),
         "system df -v",
     ] {
         let output = fixture.ctl(client, line).ok();
         assert!(!output.contains(MARKER), "{client}: {line}: {output}");
+    }
+
+    // These commands fail if the service has a problem.
+    for command in ["doctor", "explain"] {
+        let outcome = fixture.ctl(client, &format!("{command} {service}"));
+        assert!(!format!("{outcome:?}").contains(MARKER), "{client}: {outcome:#?}");
     }
 
     for command in ["top", "diff"] {
