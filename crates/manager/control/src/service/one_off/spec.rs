@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
 use swarm_api::{
-    Annotations, ContainerSpec, HealthConfig, HostAccess, Mount, Placement, ReplicatedJobMode,
-    RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState, Userns,
-    mount, one_off, service_spec, stack,
+    Annotations, ContainerSpec, HealthConfig, HostAccess, LogDriver, Mount, Placement,
+    ReplicatedJobMode, RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec,
+    TaskState, Userns, mount, one_off, service_spec, stack,
 };
 use swarm_raft_store::View;
 use swarm_rpc::RunOneOffRequest;
+use swarm_spec::log_driver::Driver;
 use swarm_spec::volume::claim;
 
 /// Mount point of the service's image in a debugging copy.
@@ -32,6 +33,12 @@ pub(super) fn derive(
     let condition = RestartCondition::None.into();
     template.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
     apply_command(template.container.get_or_insert_default(), source, request);
+
+    // Every role can read logs, but a session shows files and secrets, like `exec`.
+    if request.tty || !request.debug_image.is_empty() {
+        let name = Driver::None.name().to_owned();
+        template.log_driver = Some(LogDriver { name, ..LogDriver::default() });
+    }
 
     // Other labels could make a proxy or a monitor take the job for the service.
     let mut labels = BTreeMap::from([(one_off::LABEL.to_owned(), source.name().to_owned())]);
@@ -187,6 +194,22 @@ mod tests {
     use swarm_api::{InterfaceConfig, NetworkAttachmentConfig};
 
     use super::*;
+
+    #[test]
+    fn debugging_sessions_and_terminals_keep_no_log() {
+        for (debug_image, tty, expected) in
+            [("busybox", false, Some("none")), ("", true, Some("none")), ("", false, None)]
+        {
+            let request =
+                RunOneOffRequest { debug_image: debug_image.into(), tty, ..Default::default() };
+            let task = Task::default();
+            let (spec, _) =
+                derive(&View::default(), &Service::default(), Some(&task), "job", &request);
+
+            let driver = spec.task.unwrap().log_driver.map(|driver| driver.name);
+            assert_eq!(driver.as_deref(), expected);
+        }
+    }
 
     #[test]
     fn copy_has_neither_the_hostname_nor_the_mac_address_of_the_service() {
