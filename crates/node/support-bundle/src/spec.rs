@@ -101,14 +101,14 @@ pub fn service(service: &Service, scrubber: &Scrubber) -> Service {
     }
 }
 
-/// Replaces a message that can quote the output of a container. Searching it would miss the secrets
+/// Replaces a message that can quote a command of a container. Searching it would miss the secrets
 /// that are short, deleted or encoded.
 pub fn omit(message: &str) -> String {
     if message.is_empty() { String::new() } else { REDACTED.to_owned() }
 }
 
-/// Copies a task. Once its container has started, its messages can quote hooks and health checks, so
-/// only its state and exit code remain.
+/// Copies a task. Once its container has started, its messages can quote a command of its image,
+/// so only its state and exit code remain.
 pub fn task(task: &Task, scrubber: &Scrubber) -> Task {
     let mut status = task.status.clone();
     if let Some(status) = &mut status {
