@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{HttpTraffic, Node, Service};
+use swarm_api::{HttpTraffic, Node, Service, TaskState};
 use swarm_raft_store::View;
 use swarm_rpc::TrafficRate;
 use tokio::time::Instant;
@@ -99,6 +99,9 @@ impl TrafficRecords {
         for (service, entry) in entries {
             let record = records.services.entry(service.id().to_owned()).or_default();
             record.add(service, report.node_id, entry, now);
+            if awaits_first_ready_task(view, service) {
+                record.release.discard_current_version();
+            }
             // The first report of a session covers an unknown period.
             if session_start.is_some() {
                 record.add_to_rate(entry, now, window);
@@ -249,4 +252,14 @@ impl Records {
         self.nodes.retain(|id, _| view.get::<Node>(id).is_some());
         self.services.retain(|id, _| view.get::<Service>(id).is_some());
     }
+}
+
+/// Returns whether no task of the service's update has been ready yet. Its tasks then receive requests
+/// only for lack of a better one, and may respond with 503 while they migrate their data. Those errors
+/// must not fail the update before the ready timeout, nor stop a task that is merely late.
+fn awaits_first_ready_task(view: &View, service: &Service) -> bool {
+    let mut tasks =
+        view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
+    service.is_updating()
+        && !tasks.any(|task| task.running_since.is_some() || task.state() == TaskState::Running)
 }

@@ -114,6 +114,11 @@ impl ReleaseRecord {
         self.add_to_series(counts, now);
     }
 
+    /// Forgets the requests of the current version, and keeps those of the previous one.
+    pub(super) fn discard_current_version(&mut self) {
+        *self = Self { spec_version: self.spec_version, old: self.old, ..Self::default() };
+    }
+
     fn add_to_series(&mut self, counts: RequestCounts, now: Instant) {
         if counts.errors > 0 && self.errors.is_none_or(|series| series.has_ended(now)) {
             let after_warm_up = RequestCounts::default();

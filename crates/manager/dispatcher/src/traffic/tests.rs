@@ -88,6 +88,29 @@ async fn recent_counts_end_with_time_or_with_a_new_spec() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn errors_of_a_release_count_only_once_a_task_has_been_ready() {
+    let (store, records) = (store().await, TrafficRecords::default());
+    let mut web = store.view().get::<Service>(Id::new("web")).unwrap().clone();
+    web.update_status.get_or_insert_default().set_state(swarm_api::UpdateState::Updating);
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.update(web.clone())).await.unwrap();
+
+    report(&records, &store, "a", &[entry("web", 100, 50, 50), entry("web", 0, 7, 1)]);
+    let traffic = records.release(&web);
+    assert_eq!((traffic.new.errors, traffic.old.requests, traffic.failing_for), (0, 7, None));
+
+    let ready = swarm_api::Task {
+        id: "ready".into(),
+        service_id: "web".into(),
+        spec_version: 100,
+        running_since: Some(UnixTime::EPOCH.into()),
+        ..Default::default()
+    };
+    store.transact::<_, StoreError>(UnixTime::EPOCH, |tx| tx.create(ready.clone())).await.unwrap();
+    report(&records, &store, "a", &[entry("web", 100, 5, 5)]);
+    assert_eq!(records.release(&web).new, RequestCounts { requests: 5, errors: 5 });
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_of_a_release_are_separate_from_its_warm_up_and_end_with_successes() {
     let (store, records) = (store().await, TrafficRecords::default());
     let web = store.view().get::<Service>(Id::new("web")).unwrap().clone();
