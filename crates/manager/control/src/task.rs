@@ -96,6 +96,14 @@ fn resolve_ids<T: Stored>(
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {
     let service = view.get::<Service>(task.service_id());
+
+    // The Docker CLI reports success once the counted tasks have run for five seconds, so a task
+    // counts only when the check for its new ports or routes has a result. The state of the update
+    // then shows a failure.
+    if task.is_being_rechecked() && !task.is_late() {
+        return false;
+    }
+
     // Docker clients count the up-to-date tasks to see whether an update is complete. Canary tasks
     // run the new spec but replace nothing, so they must not be counted.
     !task.canary && service.is_some_and(|service| service.is_current_task(task))

@@ -234,6 +234,25 @@ fn global_release_skips_a_node_that_is_down_and_names_it() {
 }
 
 #[test]
+fn docker_clients_do_not_count_a_task_before_it_has_passed_a_changed_check() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 60).await;
+
+        for (must_listen, expected) in [(true, 0), (false, 1)] {
+            shop.world.edit::<Task>(&shop.running_task().id, |task| {
+                task.readiness =
+                    Some(ReadinessCheck { revision: 1, must_listen, ..Default::default() });
+            });
+
+            let request = ListTasksRequest { up_to_date: true, ..Default::default() };
+            let tasks = crate::task::list(&shop.context, request).await.unwrap().tasks;
+            assert_eq!(tasks.len(), expected, "{must_listen}");
+        }
+    });
+}
+
+#[test]
 fn only_the_release_that_introduces_a_condition_warns_about_it() {
     run(async {
         let shop = Shop::new();
