@@ -89,7 +89,7 @@ pub(super) fn has_run(task: &Task) -> bool {
 }
 
 /// Returns whether the update returns to an earlier version. A rollback of a stack is an ordinary
-/// update of its services, so a template that has worked before counts too.
+/// update of its services, so a template that has worked with these ports and routes counts too.
 fn is_rollback(service: &Service, old: &Task) -> bool {
     if service.update_state() == UpdateState::RollbackStarted {
         return true;
@@ -101,11 +101,14 @@ fn is_rollback(service: &Service, old: &Task) -> bool {
         return false;
     }
 
+    let Some(spec) = &service.spec else { return false };
     service.history.iter().any(|revision| {
+        let Some(earlier) = &revision.spec else { return false };
         let result = revision.outcome.as_ref().map(|outcome| outcome.result());
-        let template = revision.spec.as_ref().and_then(|spec| spec.task.as_ref());
         result == Some(DeployResult::Succeeded)
-            && template.is_some_and(|template| without_restarts(template) == current)
+            && earlier.task.as_ref().is_some_and(|template| without_restarts(template) == current)
+            && earlier.ports() == spec.ports()
+            && earlier.routes == spec.routes
     })
 }
 

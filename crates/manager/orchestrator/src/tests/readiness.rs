@@ -326,6 +326,21 @@ fn version_that_has_worked_inherits_no_requirement() {
 }
 
 #[test]
+fn earlier_template_with_another_route_is_no_rollback() {
+    let mut world = backend();
+    world.set_image("web", "app:0");
+    world.edit::<Service>("web", |service| {
+        let outcome = Some(DeployOutcome::new(DeployResult::Succeeded));
+        let spec = service.spec.clone();
+        service.history.insert(0, Revision { spec, outcome, ..Revision::default() });
+        set_route(service.spec.as_mut().unwrap(), 81);
+    });
+
+    let check = newest_check(&mut world);
+    assert!(check.must_listen && check.must_answer, "{check:?}");
+}
+
+#[test]
 fn completion_fails_an_update_only_if_the_task_must_keep_running() {
     for (condition, expected) in [
         (RestartCondition::None, UpdateState::UpdateCompleted),
