@@ -26,6 +26,7 @@ pub fn for_change<'a>(
     for service in services {
         let mut own = obstacles(after, service);
         own.extend(conditions(context, after, service));
+        own.extend(restart_for_first_route(before, service));
         own.extend(update_downtime(before, service));
         own.extend(canary::warning(before, service));
         let mut all = name_service(service, &own);
@@ -96,6 +97,23 @@ fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<S
         warnings.extend(check.service_warnings(view, service));
     }
     warnings
+}
+
+/// Warns if a change that would otherwise keep the tasks replaces them, so that the proxies can reach
+/// them, and a new task cannot be expected to start before the old one stops.
+fn restart_for_first_route(before: &View, service: &Service) -> Option<String> {
+    let old = before.get::<Service>(service.id())?;
+
+    let joins_ingress = service.is_proxied() && !old.needs_ingress_network();
+    let has_tasks = before.tasks_by_service(service.id()).any(Task::should_run);
+    let is_interrupted = joins_ingress
+        && has_tasks
+        && old.task_spec() == service.task_spec()
+        && !service.spec.as_ref()?.tasks_may_overlap();
+
+    let warning = "the first route restarts the tasks, which must join the ingress network: the \
+                   service can be unavailable until the new tasks are ready";
+    is_interrupted.then(|| warning.to_owned())
 }
 
 /// Warns if an update adds a route to a service whose updates interrupt requests: it has a single

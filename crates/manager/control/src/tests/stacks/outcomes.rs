@@ -32,7 +32,8 @@ impl Shop {
         let now = Arc::new(Mutex::new(world.now));
         let time = now.clone();
         let clock = Clock::new(move || std::time::SystemTime::from(*time.lock()));
-        let context = ControlContext::new(world.store.clone(), Managers::Standalone, clock);
+        let mut context = ControlContext::new(world.store.clone(), Managers::Standalone, clock);
+        context.write_checks.enable_feature("ingress");
         Self { world, context, now }
     }
 
@@ -250,6 +251,38 @@ fn docker_clients_do_not_count_a_task_before_it_has_passed_a_changed_check() {
             assert_eq!(tasks.len(), expected, "{must_listen}");
         }
     });
+}
+
+#[test]
+fn first_route_warns_if_it_interrupts_the_service() {
+    let site = |read_only: bool, hosts: &[&str]| {
+        shop_with(|stack| {
+            container(web(stack)).mounts.push(Mount {
+                r#type: mount::Type::Bind.into(),
+                source: "/srv".into(),
+                target: "/data".into(),
+                read_only,
+                ..Default::default()
+            });
+            for &host in hosts {
+                let route = HttpRoute { host: host.into(), port: 80, ..Default::default() };
+                web(stack).routes.push(route);
+            }
+        })
+    };
+
+    for read_only in [false, true] {
+        run(async {
+            let mut shop = Shop::new();
+            for hosts in [&[][..], &["a.test"], &["a.test", "b.test"]] {
+                let result = deploy(&shop.context, site(read_only, hosts)).await.unwrap();
+                let warnings = result.warnings.concat();
+                let expected = !read_only && hosts.len() == 1;
+                assert_eq!(warnings.contains("first route restarts"), expected, "{warnings}");
+                shop.advance(60).await;
+            }
+        });
+    }
 }
 
 #[test]
