@@ -25,12 +25,34 @@ pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String
 }
 
 /// Returns the running containers of the task's service that mount the volume and should no longer
-/// run. Services are compared by name, because a service that is created again has a new ID.
+/// run. Services are compared by name, because a service that is created again has a new ID. Returns
+/// none if the replicas share the volume.
 fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<ContainerState> {
     let prefix = format!("{}.", task.service_name());
-    let mut users = stopping_containers(context, volume);
-    users.retain(|container| container.name.starts_with(&prefix));
-    users
+    let mut stopping = stopping_containers(context, volume);
+    stopping.retain(|container| container.name.starts_with(&prefix));
+
+    let running = context.engine.running_containers_using(volume);
+    let running: Vec<&str> = running.iter().map(|container| container.name.as_str()).collect();
+    let names: Vec<&str> = stopping.iter().map(|container| container.name.as_str()).collect();
+    if is_shared_with_other_slot(&prefix, &task.slot_name(), &running, &names) {
+        return Vec::new();
+    }
+    stopping
+}
+
+/// Returns whether another replica of the service uses the volume and keeps running. The replicas
+/// then share the volume, and a wait would protect nothing. The arguments are container names, or
+/// their beginnings, such as `web.` and `web.1`.
+fn is_shared_with_other_slot(
+    service: &str,
+    slot: &str,
+    running: &[&str],
+    stopping: &[&str],
+) -> bool {
+    let slot = format!("{slot}.");
+    let mut staying = running.iter().filter(|name| !stopping.contains(name));
+    staying.any(|name| name.starts_with(service) && !name.starts_with(&slot))
 }
 
 /// Returns the running task containers of any service that mount the volume and should no longer
@@ -43,4 +65,22 @@ pub fn stopping_containers(context: &Context, volume: &str) -> Vec<ContainerStat
         task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|task| !task.should_run()))
     });
     users
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_is_shared_only_if_another_replica_keeps_running() {
+        for (running, expected) in [
+            (&["web.1.old"][..], false),
+            (&["web.1.old", "backup.1.a"], false),
+            (&["web.1.old", "web.2.old"], false),
+            (&["web.1.old", "web.1.new", "web.2.old"], true),
+        ] {
+            let is_shared = is_shared_with_other_slot("web.", "web.2", running, &["web.1.old"]);
+            assert_eq!(is_shared, expected, "{running:?}");
+        }
+    }
 }
