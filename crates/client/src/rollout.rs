@@ -159,6 +159,22 @@ impl Waiter {
         warnings
     }
 
+    /// Returns the managers' warning about each service that has converged, such as one that names
+    /// the nodes that a global service has skipped.
+    pub fn convergence_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for Rollout { target, .. } in &self.rollouts {
+            if let Some(status) = self.cache.statuses.get(&target.service_id)
+                && let Some(rollout) = &status.rollout
+                && rollout.state() == State::Converged
+                && !rollout.reason.is_empty()
+            {
+                warnings.push(swarm_api::warning::about_service(&target.name, &rollout.reason));
+            }
+        }
+        warnings
+    }
+
     /// Returns the name of each service that was changed and has converged, with the evidence for
     /// that.
     pub fn verifications(&self) -> Vec<(&str, String)> {

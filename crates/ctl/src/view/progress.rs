@@ -92,6 +92,7 @@ async fn track_until_final(
             Ok(false) => {
                 let mut warnings = waiter.port_warnings().await;
                 warnings.extend(waiter.closed_port_warnings());
+                warnings.extend(waiter.convergence_warnings());
                 output::warnings(&warnings);
                 if !options.quiet {
                     for (name, evidence) in waiter.verifications() {

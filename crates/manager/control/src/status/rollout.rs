@@ -9,6 +9,8 @@ use swarm_api::{
 use swarm_orchestrator::should_restart;
 use swarm_raft_store::View;
 
+use crate::service::warnings::down_nodes;
+
 /// Computes the rollout status of a service with the given task counts.
 pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> RolloutStatus {
     if service.is_job() {
@@ -61,7 +63,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
             } else if is_incomplete {
                 (State::Progressing, reason)
             } else {
-                (State::Converged, reason)
+                // Clients show this reason as a warning. A node may have gone down during their wait.
+                (State::Converged, down_nodes(view, service).unwrap_or_default())
             }
         }
     };

@@ -104,7 +104,10 @@ async fn rollout_follows_update_state_even_if_task_failed() {
             UpdateStatus { state: update.into(), reason: "why".into(), ..Default::default() };
         let service =
             Service { update_status: Some(status), ..replicated(RestartCondition::None, 0) };
-        assert_eq!(rollout(&service, &[task]).await, (expected, "why".into()), "{update:?}");
+
+        // The message of a converged service names only the nodes that are down.
+        let reason = if expected == State::Converged { "" } else { "why" };
+        assert_eq!(rollout(&service, &[task]).await, (expected, reason.into()), "{update:?}");
     }
 }
 

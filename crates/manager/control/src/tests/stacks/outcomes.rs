@@ -231,6 +231,12 @@ fn global_release_skips_a_node_that_is_down_and_names_it() {
 
         let outcome = get(&shop.context).await.revisions.pop().unwrap().outcome.unwrap();
         assert!(outcome.reason.contains("n2 is down"), "{outcome:?}");
+
+        // A client that waits learns about the node, even if it went down after the response.
+        let service = stored::<Service>(&shop.context, "shop_web");
+        let status = crate::status::service_status(&shop.world.store.view(), &service);
+        let reason = status.rollout.unwrap().reason;
+        assert!(reason.contains("n2 is down"), "{reason}");
     });
 }
 
