@@ -270,6 +270,21 @@ fn warns_once_for_each_cause_and_not_about_optional_variables() {
     assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
 }
 
+#[test]
+fn large_file_with_optional_variables_has_one_warning_for_each_cause() {
+    let names = Vec::from_iter((0..120).map(|number| format!("OPTION_{number}"))).join(", ");
+    let mut lines = vec!["services:".to_owned()];
+    for service in ["web", "prosody", "jicofo", "jvb"] {
+        let volumes = format!("['/srv/{service}:/config:Z', '/srv/{service}-logs:/logs:Z']");
+        lines
+            .push(format!("  {service}: {{image: i, environment: [{names}], volumes: {volumes}}}"));
+    }
+
+    let warnings = load_text(&lines.join("\n")).unwrap().warnings;
+    let expected = "(8 times in 4 services: jicofo, jvb, prosody, web)";
+    assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
+}
+
 fn as_strings(values: Vec<&str>) -> Vec<String> {
     values.into_iter().map(str::to_owned).collect()
 }

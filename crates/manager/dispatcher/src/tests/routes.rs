@@ -135,6 +135,38 @@ fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
 }
 
 #[test]
+fn unready_task_with_an_open_port_serves_only_without_a_ready_task() {
+    let (mut world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);
+    world.converge();
+    let ids: Vec<String> = world.tasks("web").into_iter().map(|task| task.id).collect();
+
+    let set_starting = |id: &str, address: &str| {
+        world.report_state(id, TaskState::Starting);
+        world.edit::<Task>(id, |task| {
+            let observations = task.status.as_mut().unwrap().observations.get_or_insert_default();
+            observations.listening.get_or_insert_default().addresses = vec![address.to_owned()];
+        });
+    };
+    // Both the proxies and the routing mesh must select the task, and no other.
+    let mut assert_serving = |id: &str| {
+        let backends = assigned(&mut cache, &world, "a").unwrap().backends;
+        assert_eq!(Vec::from_iter(backends.iter().map(|backend| backend.task_id.as_str())), [id]);
+
+        let endpoints = crate::service_endpoints(&world.store.view(), &world.get_service("web"));
+        let ready = endpoints[0].backends.iter().filter(|backend| backend.ready);
+        assert_eq!(Vec::from_iter(ready.map(|backend| backend.task_id.as_str())), [id]);
+    };
+
+    set_starting(&ids[0], "0.0.0.0:80");
+    set_starting(&ids[1], "127.0.0.1:80");
+    assert_serving(&ids[2]);
+
+    world.report_state(&ids[2], TaskState::Starting);
+    assert_serving(&ids[0]);
+}
+
+#[test]
 fn users_follow_their_secret() {
     let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
     let basic_auth = Some(HttpBasicAuth { secret: "users".into(), ..HttpBasicAuth::default() });
