@@ -24,6 +24,7 @@ fn leave_the_stack_running_on_docker() {
             lack_of_disk_space_is_a_blocker,
             ambiguous_volume_needs_a_choice,
             unmanaged_volume_with_the_same_name_is_a_blocker,
+            data_in_a_volume_of_the_image_is_named,
             move_is_undone_if_tasks_are_not_ready,
             change_on_docker_stops_the_move,
             change_on_docker_is_reported_after_the_move,
@@ -130,6 +131,26 @@ fn unmanaged_volume_with_the_same_name_is_a_blocker(hosts: &Hosts) {
     hosts.run(remedy).ok();
     eventually("the name is free", || output_of(hosts.migrate("plan taken")));
     hosts.run("docker service rm taken").ok();
+}
+
+/// The named volume is mounted at the parent of the image's `VOLUME`, so it does not get the data.
+fn data_in_a_volume_of_the_image_is_named(hosts: &Hosts) {
+    let create_image = "docker create --name base --network none busybox true
+        docker commit --change 'VOLUME /db/data' base with-volume
+        docker rm base";
+    hosts.run_on("m3", create_image).ok();
+    let create_service = "timeout 60 docker service create -q --name anonymous --no-resolve-image \
+        --stop-signal KILL --update-monitor 1ms --constraint node.hostname==m3 \
+        --mount src=parent,dst=/db with-volume sleep 10000";
+    hosts.run(create_service).ok();
+
+    let finding = "in the anonymous volume at /db/data will not move";
+    let plan = hosts.migrate("plan anonymous").ok();
+    assert!(!plan.contains(finding), "an empty volume should not be reported: {plan}");
+
+    hosts.exec(Side::Docker, "m3", "anonymous", "echo row > /db/data/rows").ok();
+    assert_contains(&hosts.migrate("plan anonymous").ok(), &format!("4B {finding}"));
+    hosts.run("docker service rm anonymous").ok();
 }
 
 fn count_starts(hosts: &Hosts, side: Side) -> usize {
