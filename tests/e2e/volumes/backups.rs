@@ -57,16 +57,27 @@ impl Fixture {
 fn backs_up_to_a_directory() {
     cases!(
         Fixture::new(0),
+        [restores_a_point_in_time, empty_volume_is_not_taken_for_the_latest_data]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn backs_up_dumps() {
+    cases!(
+        Fixture::new(0),
         [
-            restores_a_point_in_time,
             dump_keeps_the_task_running,
             dump_is_loaded_and_checked,
-            incomplete_backups_displace_nothing,
-            failures_leave_the_volume_intact,
-            retention_reports_a_damaged_backup,
-            empty_volume_is_not_taken_for_the_latest_data
+            incomplete_backups_displace_nothing
         ]
     );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn reports_failures_of_the_target() {
+    cases!(Fixture::new(0), [failures_leave_the_volume_intact, retention_reports_a_damaged_backup]);
 }
 
 fn restores_a_point_in_time(fixture: &Fixture) {
