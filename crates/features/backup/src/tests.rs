@@ -125,6 +125,23 @@ async fn adopts_only_plain_volumes_with_one_copy() {
 }
 
 #[tokio::test]
+async fn data_that_the_tasks_no_longer_use_is_not_backed_up() {
+    let context = cluster().await;
+    add_volume(&context, "data").await;
+    let spec = with_mounts("db", 1, &["src=data,volume-label=swarm.sharing=per-node"]);
+    create_service(&context, spec).await.unwrap();
+
+    let service_id = context.store.view().by_name::<Service>("db").unwrap().id.clone();
+    let mut task = Task { id: "t1".into(), service_id, node_id: "b".into(), ..Task::default() };
+    task.set_desired_state(TaskState::Running);
+    let now = context.clock.now();
+    context.store.transact(now, |tx| tx.create(task.clone())).await.unwrap();
+
+    let error = message(back_up(&context, "data").await);
+    assert!(error.ends_with("its tasks use a separate volume on node b"), "{error}");
+}
+
+#[tokio::test]
 async fn rejects_invalid_policies() {
     let context = cluster().await;
     for (options, expected) in [

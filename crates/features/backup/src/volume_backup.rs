@@ -5,7 +5,7 @@ use swarm_api::object::Stored;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::in_use::bound_tasks;
 use swarm_control::operator::ownership::stack_name;
-use swarm_control::volume::users::{VolumeUsers, slot_claims};
+use swarm_control::volume::users::{VolumeUsers, slot_claims, unbound_reason};
 use swarm_control::volume::{lookup, operation};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
@@ -159,6 +159,7 @@ pub async fn back_up(
             operation.new_repository = request.new_repository;
 
             let users = VolumeUsers::new(&view).of(volume.name());
+            check_not_bypassed(&view, &volume, &users)?;
             operation.command_scopes = user_scopes(&view, &volume, &users);
             if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
                 declared.service.name().clone_into(&mut operation.service);
@@ -176,6 +177,35 @@ pub async fn back_up(
         .await?;
 
     operation::respond(context, &id, &request.volume)
+}
+
+/// Rejects a backup of data that the services no longer use. For example, a volume was managed on
+/// w1, then got the label `swarm.sharing=per-node`, and the only task now runs on w2.
+fn check_not_bypassed(view: &View, volume: &Volume, users: &[&Service]) -> Result<(), ApiError> {
+    let name = volume.name();
+    let mut other_node = None;
+
+    for service in users {
+        // The tasks of a bound service follow the volume, also if they are not on its node yet.
+        if service.is_global() || unbound_reason(view, service, name).is_none() {
+            return Ok(());
+        }
+
+        for task in view.tasks_by_service(service.id()).filter(|task| task.should_run()) {
+            if task.node_id == volume.node_id {
+                return Ok(());
+            }
+            other_node = view.node_of(task).or(other_node);
+        }
+    }
+
+    let Some(node) = other_node else { return Ok(()) };
+    Err(ApiError::Conflict(format!(
+        "volume {name} cannot be backed up: the cluster tracks its data on node {}, but its tasks \
+         use a separate volume on node {}",
+        volume.hostname,
+        node.hostname()
+    )))
 }
 
 /// Starts a verification of the volume's backups.

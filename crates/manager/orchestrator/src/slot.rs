@@ -145,7 +145,8 @@ pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
     }
 }
 
-fn writes_to_volume_of_node(mount: &Mount) -> bool {
+/// Returns whether the mount writes to a volume with the label `swarm.sharing=per-node`.
+pub(crate) fn writes_to_volume_of_node(mount: &Mount) -> bool {
     !mount.read_only && Sharing::of(mount) == Some(Sharing::PerNode)
 }
 

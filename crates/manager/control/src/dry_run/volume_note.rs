@@ -1,7 +1,7 @@
 //! Describes the effect of a simulated change on the volumes of a slot.
 
 use swarm_api::size::format_decimal;
-use swarm_api::{Mount, Service, Task, Volume};
+use swarm_api::{Mount, Service, Task, Volume, VolumeOperationKind};
 use swarm_orchestrator::volume::owner_hostname;
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
@@ -38,7 +38,14 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
                 let size = format_decimal(old_volume.size_bytes);
                 let from = owner_hostname(before, old_volume);
                 let to = owner_hostname(after, new_volume);
-                notes.push(format!("moves volume {name} ({size}) from {from} to {to}"));
+                notes.push(if has_failed_over(new_volume) {
+                    format!(
+                        "switches to the standby copy of volume {name} on {to}, which can lack the \
+                         latest writes"
+                    )
+                } else {
+                    format!("moves volume {name} ({size}) from {from} to {to}")
+                });
             }
         } else if let Some(volume) = new_volume
             && is_new_copy(volume, old_volume)
@@ -67,6 +74,10 @@ pub fn describe(before: &View, after: &View, old: Option<&Task>, new: &Task) -> 
 /// Returns whether the mount's data is stored on the node, as opposed to an NFS share, for example.
 fn is_local(mount: &Mount) -> bool {
     matches!(mount.volume_driver.as_str(), "" | "local") && mount.volume_driver_opts.is_empty()
+}
+
+fn has_failed_over(volume: &Volume) -> bool {
+    volume.history.last().is_some_and(|last| last.kind() == VolumeOperationKind::Failover)
 }
 
 /// Returns whether a move or restore created the volume's current copy during the simulation.

@@ -12,7 +12,7 @@ use swarm_orchestrator::volume::automatic_move::{ExpectedMove, expected_move};
 use swarm_orchestrator::volume::{owner_hostname, sharing};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::{self, Claim};
-use swarm_spec::volume::policy;
+use swarm_spec::volume::{policy, standby};
 
 use crate::context::ControlContext;
 use crate::in_use::bound_tasks;
@@ -75,8 +75,16 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
         let old_mount = old.and_then(|old| claim::find_mount(old, &name));
         if old_mount.is_some_and(has_backup_schedule) && !has_backup_schedule(mount) {
             warnings.push(format!(
-                "this update removes the backup schedule of volume {name}; the docker CLI drops \
-                 x-backup, so use swarm.backup.* volume labels with it"
+                "this update removes the backup schedule of volume {name}. To keep it, set x-backup \
+                 in the Compose file, or the volume labels swarm.backup.* if you use --mount-add \
+                 or the docker command."
+            ));
+        }
+        if old_mount.is_some_and(has_standby) && !has_standby(mount) {
+            warnings.push(format!(
+                "this update removes the standby copy of volume {name}. To keep it, set x-standby \
+                 in the Compose file, or the volume labels swarm.standby.* if you use --mount-add \
+                 or the docker command."
             ));
         }
         if has_interrupting_backups(mount) && !old_mount.is_some_and(has_interrupting_backups) {
@@ -286,6 +294,10 @@ fn stateful_names(service: &Service) -> Vec<String> {
         .filter(Claim::is_stateful)
         .map(|claim| claim.name)
         .collect()
+}
+
+fn has_standby(mount: &Mount) -> bool {
+    standby::is_declared(&mount.volume_labels)
 }
 
 fn has_backup_schedule(mount: &Mount) -> bool {

@@ -40,8 +40,9 @@ async fn second_writer_is_rejected_with_the_choices() {
     Two database servers on the same files corrupt them. Choose one of these for the volume:
     - One volume for each replica: set 'name: data{{.Task.SlotSuffix}}'.
     - One volume on each node: add the label swarm.sharing=per-node.
-    - One shared volume, if the application can share its files: add the label swarm.sharing=all.
-    In each case, the first replica keeps the existing data. Without a Compose file, change the mount:
+    - One shared volume, never for a database: add the label swarm.sharing=all.
+    In each case, the first replica keeps the existing data.
+    Without a Compose file, change the mount:
       --mount-add 'target=/m0,source=data{{.Task.SlotSuffix}}'
       --mount-add target=/m0,source=data,volume-label=swarm.sharing=VALUE"
     );
@@ -61,6 +62,20 @@ async fn each_choice_is_accepted_without_a_warning() {
 
         assert_eq!(warnings, [""; 0], "{mount}");
     }
+}
+
+#[tokio::test]
+async fn choice_does_not_silently_remove_a_standby_copy() {
+    let context = cluster_with_db().await;
+    let protected = ["src=data,volume-label=swarm.standby.every=1m"];
+    update(&context, with_mounts("db", 1, &protected)).await.unwrap();
+
+    let error = message(update(&context, with_mounts("db", 2, &protected)).await);
+    assert!(error.ends_with("repeat the mount's backup and standby labels."), "{error}");
+
+    let per_replica = with_mounts("db", 2, &["src=data{{.Task.SlotSuffix}}"]);
+    let warnings = update(&context, per_replica).await.unwrap().concat();
+    assert!(warnings.contains("removes the standby copy of volume data"), "{warnings}");
 }
 
 #[tokio::test]

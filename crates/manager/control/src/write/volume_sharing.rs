@@ -5,7 +5,7 @@ use swarm_access::error::ApiError;
 use swarm_api::{Service, Volume};
 use swarm_orchestrator::volume::sharing::{self, Conflict};
 use swarm_raft_store::{Transaction, View};
-use swarm_spec::volume::claim;
+use swarm_spec::volume::{claim, policy, standby};
 
 /// Maximum number of conflicts in one error.
 const MAX_LISTED: usize = 5;
@@ -46,22 +46,35 @@ fn describe_choices(conflict: &Conflict<'_>) -> String {
     let remove_limit =
         if conflict.exceeds_node_limit() { ", and remove max_replicas_per_node" } else { "" };
 
-    let lines = [
+    let mut lines = vec![
         format!("{summary}. Nothing was changed."),
         "Two database servers on the same files corrupt them. Choose one of these for the volume:"
             .to_owned(),
         format!("- One volume for each replica: set 'name: {name}{{{{.Task.SlotSuffix}}}}'."),
         "- One volume on each node: add the label swarm.sharing=per-node.".to_owned(),
         format!(
-            "- One shared volume, if the application can share its files: add the label \
+            "- One shared volume, never for a database: add the label \
              swarm.sharing=all{remove_limit}."
         ),
-        "In each case, the first replica keeps the existing data. Without a Compose file, change \
-         the mount:"
-            .to_owned(),
-        format!("  --mount-add 'target={target},source={name}{{{{.Task.SlotSuffix}}}}'"),
-        format!("  --mount-add target={target},source={name},volume-label=swarm.sharing=VALUE"),
+        "In each case, the first replica keeps the existing data.".to_owned(),
     ];
+
+    // `--mount-add` replaces the whole mount, so a short example would remove a backup schedule.
+    let labels = &conflict.claim.mount.volume_labels;
+    if labels.contains_key(policy::TARGET_LABEL) || standby::is_declared(labels) {
+        lines.push(
+            "Without a Compose file, use --mount-add, and repeat the mount's backup and standby \
+             labels."
+                .to_owned(),
+        );
+    } else {
+        lines.extend([
+            "Without a Compose file, change the mount:".to_owned(),
+            format!("  --mount-add 'target={target},source={name}{{{{.Task.SlotSuffix}}}}'"),
+            format!("  --mount-add target={target},source={name},volume-label=swarm.sharing=VALUE"),
+        ]);
+    }
+
     // `swarmctl` prints an indented line as a part of the error above it.
     lines.join("\n    ")
 }

@@ -15,7 +15,7 @@ use swarm_scheduler::{
 
 use crate::pass::Pass;
 use crate::slot::node_condition::{NodeCondition, stop_deadline};
-use crate::slot::{Slot, mounts, was_prepared};
+use crate::slot::{Slot, mounts, was_prepared, writes_to_volume_of_node};
 
 /// Number of consecutive failures after which affinity is ignored, because the node itself may be
 /// the cause.
@@ -125,6 +125,14 @@ fn find_affinities<'d>(
             continue;
         }
 
+        if task.slot == 1
+            && let Some(node_id) = node_of_earlier_data(pass, group.spec)
+        {
+            let affinity = Affinity { node_id, frees_resources_soon: false, predecessor };
+            affinities.insert(candidate.task_id, affinity);
+            continue;
+        }
+
         // Only the first task after a sleep prefers the recorded node. The slot then has no earlier
         // task, or only one that is being removed.
         let is_first = previous.is_none_or(|task| task.desired_state() == TaskState::Remove);
@@ -137,6 +145,13 @@ fn find_affinities<'d>(
         }
     }
     affinities
+}
+
+/// Returns the node on which a `per-node` volume of `spec` was managed before it got that label. The
+/// first replica keeps that data, also after the service was scaled to zero or removed.
+fn node_of_earlier_data<'d>(pass: &'d Pass<'_>, spec: &TaskSpec) -> Option<&'d Id<Node>> {
+    let mut per_node = mounts(spec).iter().filter(|mount| writes_to_volume_of_node(mount));
+    per_node.find_map(|mount| pass.volume_by_name(&mount.source)?.node_id())
 }
 
 /// Returns whether the task was shut down on a healthy node and is not overdue to stop.

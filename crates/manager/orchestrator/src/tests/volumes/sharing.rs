@@ -57,6 +57,21 @@ fn volume_of_a_node_never_gets_a_second_replica() {
 }
 
 #[test]
+fn first_replica_returns_to_its_data_on_a_node_after_scaling_to_zero() {
+    let mut world = world_with_db(|_| {});
+    grow(&world, 0, "src=data,volume-label=swarm.sharing=per-node");
+    world.advance_secs(120);
+
+    // The scheduler alone would now choose an idle node.
+    world.create_service("busy", 2, |spec| constrain(spec, "node.id==a"));
+    world.converge();
+    world.scale("db", 1);
+    world.advance_secs(120);
+
+    assert_eq!(placement(&world), ["1 on a with []"]);
+}
+
+#[test]
 fn new_service_with_a_shared_volume_runs_on_one_node() {
     let mut world = World::new(&["a", "b"]);
     world.create_service("db", 2, |s| add_mount(s, "src=data,volume-label=swarm.sharing=all"));
