@@ -150,8 +150,13 @@ impl Syncer {
         let mut run = Run { syncer: self, target, client, attempt };
 
         let Err(failure) = run.execute().await else { return Ok(Outcome::Completed) };
-        let error = failure.to_string();
         run.attempt.missing_permissions = failure.missing_permissions();
+        let error = if run.attempt.missing_permissions.is_empty() {
+            failure.to_string()
+        } else {
+            // A change of the policy does not retry a rejected commit.
+            format!("{failure}; then run 'swarmctl stack sync {}'", target.name)
+        };
         let commit = &run.attempt.commit;
 
         // If the ref could not be resolved, there is no commit to reject.

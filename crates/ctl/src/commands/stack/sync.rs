@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::gitops::short_commit;
-use swarm_api::policy::{Permission, PermissionKind};
+use swarm_api::policy::{Permission, PermissionKind, grant_command};
 use swarm_api::{FollowStatus, Kind, Service, StackFollow, SyncState};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::watch::{Watch, select_all};
@@ -113,6 +113,8 @@ impl WaitFlags {
         report(stack, &status)?;
 
         let services = list_stack_services(client, stack).await?;
+        print_warnings(&label_warnings(&services));
+
         let targets = wait_targets(&services, &before);
         if targets.is_empty() {
             return Ok(());
@@ -177,7 +179,7 @@ impl WaitFlags {
 }
 
 /// Shows what the first commit needs, and adds it to the stack's policy if the user confirms.
-/// Returns whether the policy was changed.
+/// Returns whether the policy was changed. Fails if the user declines.
 async fn allow_first_commit(client: &Client, stack: &str, status: &FollowStatus) -> Result<bool> {
     let allow = needs_of_first_commit(status).to_vec();
     if allow.is_empty() {
@@ -190,7 +192,14 @@ async fn allow_first_commit(client: &Client, stack: &str, status: &FollowStatus)
     }
     let warning = "Anyone who can push to the repository will be able to use them";
     if !input::confirm_with_hint(warning, "'stack follow --allow'").await? {
-        return Ok(false);
+        let permissions: Vec<Permission> =
+            allow.iter().filter_map(|text| text.parse().ok()).collect();
+        let grant = grant_command(stack, &permissions);
+        bail!(
+            "nothing was deployed, but stack {stack} is still followed: to deploy it, run \
+             '{grant}' and then 'swarmctl stack sync {stack}'; to stop following, run \
+             'swarmctl stack unfollow {stack}'"
+        );
     }
 
     let request = UpdateStackPolicyRequest { stack: stack.to_owned(), allow, ..Default::default() };
@@ -209,6 +218,18 @@ fn needs_of_first_commit(status: &FollowStatus) -> &[String] {
         |text: &String| text.parse::<Permission>().is_ok_and(|need| offered.contains(&need.kind));
     let missing = failure.missing_permissions.as_slice();
     if is_first && missing.iter().all(is_offered) { missing } else { &[] }
+}
+
+/// Returns the warnings about the Traefik labels of `services`. A label with a domain that the policy
+/// lacks does not fail the commit, so only its warning shows that the route is ignored.
+fn label_warnings(services: &[Service]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for service in services {
+        for warning in service.label_routes.iter().flat_map(|labels| &labels.warnings) {
+            warnings.push(format!("service {}: {warning}", service.spec_name()));
+        }
+    }
+    warnings
 }
 
 /// Returns what to wait for. `before` has the services of the stack before the sync.
@@ -271,6 +292,20 @@ mod tests {
             let expected = if is_offered { missing } else { "" };
             assert_eq!(needs_of_first_commit(&status).join(" "), expected);
         }
+    }
+
+    #[test]
+    fn warns_about_ignored_traefik_labels() {
+        let annotations = Some(Annotations { name: "shop_web".into(), labels: [].into() });
+        let warnings = vec!["shop.test is ignored".to_owned()];
+        let service = Service {
+            spec: Some(ServiceSpec { annotations, ..ServiceSpec::default() }),
+            label_routes: Some(swarm_api::LabelRoutes { warnings, ..Default::default() }),
+            ..Service::default()
+        };
+
+        let services = [service, Service::default()];
+        assert_eq!(label_warnings(&services), ["service shop_web: shop.test is ignored"]);
     }
 
     #[test]
