@@ -227,6 +227,7 @@ fn assert_commands_hide_marker(fixture: &Fixture, client: &str, service: &str, i
     for command in ["top", "diff"] {
         let error = fixture.ctl(client, &format!("container {command} {id}")).failure();
         assert!(error.contains("not allowed") || error.contains("not permitted"), "{error}");
+        assert!(error.contains("needs the right to exec into the container"), "{error}");
     }
 }
 

@@ -11,7 +11,7 @@ use swarm_spec::permission;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
-use crate::route::{Match, Role, Scope};
+use crate::route::{Effect, Match, Role, Scope};
 use crate::user::User;
 
 impl Api {
@@ -80,6 +80,19 @@ impl Api {
         );
         Err(Error::new(StatusCode::FORBIDDEN, message))
     }
+}
+
+/// Adds the missing right to the denial of a request that only reads from inside a container. A
+/// caller who may read everything else would not expect `docker top` to be denied.
+pub fn explain_denial(matched: &Match, error: Error) -> Error {
+    let reads_contents = matched.role() == Role::Operator(Scope::Contents)
+        && matched.route.is_some_and(|route| route.effect == Effect::ReadOnly);
+    if !reads_contents || error.status != StatusCode::FORBIDDEN {
+        return error;
+    }
+
+    let message = format!("{error}; this request needs the right to exec into the container");
+    Error::new(error.status, message)
 }
 
 /// Returns an error unless `user`, an admin or operator, may make the request.

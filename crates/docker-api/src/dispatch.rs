@@ -49,7 +49,7 @@ impl Dispatcher {
             && let Err(error) = authz::authorize(&api, user, &matched)
         {
             audit::record_denial(&api, user, &matched, &query, error.status);
-            return error.into_response();
+            return authz::explain_denial(&matched, error).into_response();
         }
 
         let handler = |request| call_handler(api.clone(), matched.clone(), request);
@@ -66,7 +66,8 @@ async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Res
             audit::record_denial(&dispatcher.api, user, &matched, &query, StatusCode::FORBIDDEN);
         }
         let message = format!("{matched} is not allowed: this connection is read-only");
-        return Error::new(StatusCode::FORBIDDEN, message).into_response();
+        let error = Error::new(StatusCode::FORBIDDEN, message);
+        return authz::explain_denial(&matched, error).into_response();
     }
 
     if !matched.is_mutation() {
