@@ -64,7 +64,7 @@ impl ListeningSockets {
         all.extend(self.udp_addresses.iter().map(|address| format!("{address}/udp")));
         all.extend(self.sctp_addresses.iter().map(|address| format!("{address}/sctp")));
         if all.is_empty() {
-            return "no TCP port".to_owned();
+            return "no port".to_owned();
         }
 
         let suffix = if all.len() > MAX_DISPLAYED { " and others" } else { "" };

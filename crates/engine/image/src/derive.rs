@@ -102,7 +102,7 @@ impl Inner {
         cancel_guard: Weak<()>,
         growing: &GrowingFile,
     ) -> Result<Option<StagedBlob>> {
-        let context = || "read the contents of the new layer".to_owned();
+        let context = || "create the new layer".to_owned();
         let (reader, writer) = io::pipe().context(context)?;
         // If the host limits the size, the layer is only written more slowly.
         let _ = fcntl(&writer, FcntlArg::F_SETPIPE_SZ(PIPE_SIZE));

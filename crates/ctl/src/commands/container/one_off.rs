@@ -141,7 +141,7 @@ async fn run(client: &Client, request: RunOneOffRequest) -> Result<()> {
     match container.engine.inspect_container(&container.id).await {
         Ok(inspect) if !inspect.state.running => remove_job(client, &job_id).await,
         _ => output::diagnostic(format_args!(
-            "the command may still be running: see 'swarmctl service logs {job_id}'"
+            "the command may still be running: see 'swarmctl service ps {job_id}'"
         )),
     }
     result
