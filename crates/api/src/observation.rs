@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::readiness::{ContainerPort, ContainerPorts};
+use crate::readiness::{ContainerPort, ContainerPorts, MAX_REQUESTS};
 use crate::{ListeningSockets, Task, TaskObservations};
 
 /// Maximum number of sockets, mounts or names in the observations of a task.
@@ -22,6 +22,10 @@ impl TaskObservations {
 
         if self.unresponsive_mount.len() > MAX_ITEM_LEN {
             self.unresponsive_mount.clear();
+        }
+
+        if let Some(result) = &mut self.readiness {
+            result.http_statuses.truncate(MAX_REQUESTS);
         }
 
         if let Some(sockets) = &mut self.listening {

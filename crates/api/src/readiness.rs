@@ -1,4 +1,4 @@
-//! When a task is ready: the ports on which it listens, and its answer to the request of a route.
+//! When a task is ready: the ports on which it listens, and its answers to the requests of routes.
 //!
 //! The managers give each task a [`ReadinessCheck`], and its node reports a [`ReadinessResult`].
 //! "Readiness" in `docs/design/orchestration.md` has the rule.
@@ -26,6 +26,8 @@ const MAX_LABEL_PORTS: usize = 16;
 const MAX_PATH_LEN: usize = 1024;
 /// Maximum number of ports in a check. Every task has a copy, and a service can publish thousands.
 const MAX_CHECKED_PORTS: usize = 64;
+/// Maximum number of requests in a check.
+pub(crate) const MAX_REQUESTS: usize = 8;
 /// Maximum number of ports in a message.
 const MAX_DISPLAYED_PORTS: usize = 5;
 
@@ -143,17 +145,32 @@ impl ReadinessCheck {
         !self.container_ports().is_disjoint(open)
     }
 
-    /// Returns whether `result` has a good response to the request. Many applications respond to `/`
-    /// with 401 or 404, so that is a failure only for a path that the user has named.
-    pub fn is_answered(&self, result: &ReadinessResult) -> bool {
-        let Some(request) = &self.request else { return false };
-        let first_error = if request.named { 400 } else { 500 };
-        (100..first_error).contains(&result.http_status)
+    /// Returns each request with the status of its response in `result`, or with 0 if there was none.
+    pub fn responses(&self, result: &ReadinessResult) -> Vec<(&ReadinessRequest, u32)> {
+        let statuses = result.http_statuses.iter().copied().chain(std::iter::repeat(0));
+        self.requests.iter().zip(statuses).collect()
     }
 
-    /// Returns whether both checks have the same ports and the same request.
+    /// Returns whether a task can fail the check.
+    pub fn has_requirements(&self) -> bool {
+        self.must_listen || self.requests.iter().any(|request| request.required)
+    }
+
+    /// Returns the same check, but one that every task passes.
+    pub fn without_requirements(mut self) -> Self {
+        self.must_listen = false;
+        for request in &mut self.requests {
+            request.required = false;
+        }
+        self
+    }
+
+    /// Returns whether both checks have the same ports and the same requests.
     pub fn has_same_target(&self, other: &Self) -> bool {
-        self.ports == other.ports && self.request == other.request
+        let mut pairs = self.requests.iter().zip(&other.requests);
+        self.ports == other.ports
+            && self.requests.len() == other.requests.len()
+            && pairs.all(|(a, b)| a.has_same_target(b) && a.https == b.https && a.named == b.named)
     }
 
     /// Returns why a task with `result` and `sockets` is not ready, or `None` if it is ready.
@@ -171,16 +188,35 @@ impl ReadinessCheck {
             return Some(format!("it does not listen on {expected} (it listens on {actual})"));
         }
 
-        let request = self.request.as_ref()?;
-        (self.must_answer && !self.is_answered(result)).then(|| request.describe(result))
+        let mut responses = self.responses(result).into_iter();
+        let (request, status) =
+            responses.find(|(request, status)| request.required && !request.accepts(*status))?;
+        Some(request.describe(status))
     }
 }
 
 impl ReadinessRequest {
+    /// Returns whether `status` is a good response. Many applications respond to `/` with 401 or 404,
+    /// so that is a failure only for a path that the user has named.
+    pub fn accepts(&self, status: u32) -> bool {
+        let first_error = if self.named { 400 } else { 500 };
+        (100..first_error).contains(&status)
+    }
+
+    /// Returns whether both requests have the same host and path.
+    pub fn has_same_url(&self, other: &Self) -> bool {
+        self.host == other.host && self.path == other.path
+    }
+
+    /// Returns whether both requests have the same host, path and port.
+    pub fn has_same_target(&self, other: &Self) -> bool {
+        self.has_same_url(other) && self.port == other.port
+    }
+
     /// Describes the request and its response, as in `GET shop.test/ returned status 500`.
-    pub fn describe(&self, result: &ReadinessResult) -> String {
+    pub fn describe(&self, status: u32) -> String {
         let Self { host, port, path, .. } = self;
-        match result.http_status {
+        match status {
             0 => format!("GET {host}{path} got no response on port {port}"),
             status => format!("GET {host}{path} returned status {status}"),
         }
@@ -195,7 +231,7 @@ impl Task {
 
     /// Returns what the task's node has last reported about [`Task::readiness`].
     pub fn readiness_result(&self) -> ReadinessResult {
-        self.observations().and_then(|observed| observed.readiness).unwrap_or_default()
+        self.observations().and_then(|observed| observed.readiness.clone()).unwrap_or_default()
     }
 
     /// Returns whether the task should run, but has not passed its current check in time.
@@ -219,10 +255,10 @@ impl Task {
     pub fn is_being_rechecked(&self) -> bool {
         let Some(check) = &self.readiness else { return false };
         let is_running = self.should_run() && self.state() == TaskState::Running;
-        is_running && check.revision > 0 && (check.must_listen || check.must_answer)
+        is_running && check.revision > 0 && check.has_requirements()
     }
 
-    /// Returns whether the task is checked for other ports or another request than in `current`.
+    /// Returns whether the task is checked for other ports or other requests than in `current`.
     pub fn has_outdated_check(&self, current: &ReadinessCheck) -> bool {
         self.readiness.as_ref().is_some_and(|check| !check.has_same_target(current))
     }
@@ -305,13 +341,11 @@ impl Service {
         let ports = declared.filter(|ports| !ports.is_empty());
         let ports = ports.unwrap_or_else(|| self.public_ports());
 
-        let request = self.readiness_request();
         ReadinessCheck {
             revision: 0,
             ports: ports.iter().take(MAX_CHECKED_PORTS).map(ToString::to_string).collect(),
             must_listen: false,
-            must_answer: request.as_ref().is_some_and(|request| request.named),
-            request,
+            requests: self.readiness_requests(),
         }
     }
 
@@ -320,25 +354,29 @@ impl Service {
         self.container_label(LABEL) == Some("none")
     }
 
-    /// Returns the request for the first route that forwards HTTP/1.1 to the tasks.
-    fn readiness_request(&self) -> Option<ReadinessRequest> {
-        let mut routes = route::effective_routes(self).iter();
-        let route = routes
-            .find(|route| is_forwarded(route) && route.protocol() == BackendProtocol::Http)?;
+    /// Returns the requests for the routes that forward HTTP/1.1 to the tasks.
+    fn readiness_requests(&self) -> Vec<ReadinessRequest> {
+        let mut named_path = self.container_label(PATH_LABEL);
+        if named_path == Some("none") {
+            return Vec::new();
+        }
 
-        let label = self.container_label(PATH_LABEL);
-        let path = match label {
-            Some("none") => return None,
-            Some(path) => path.to_owned(),
-            None => forwarded_path(route),
-        };
-        let host = match route.host.as_str() {
-            "" => "localhost".to_owned(),
-            host => host.replace('*', "www"),
-        };
+        let mut requests: Vec<ReadinessRequest> = Vec::new();
+        for route in route::effective_routes(self) {
+            if !is_forwarded(route) || route.protocol() != BackendProtocol::Http {
+                continue;
+            }
 
-        let https = route.scheme() != RouteScheme::Http;
-        Some(ReadinessRequest { host, port: route.port, path, https, named: label.is_some() })
+            // The label applies to the first route only.
+            let request = request_for(route, named_path.take());
+            if !requests.iter().any(|other| other.has_same_target(&request)) {
+                requests.push(request);
+            }
+            if requests.len() == MAX_REQUESTS {
+                break;
+            }
+        }
+        requests
     }
 
     fn container_label(&self, name: &str) -> Option<&str> {
@@ -372,14 +410,14 @@ impl Service {
 
         let task = self.newest_running_task(tasks.iter().copied())?;
         let check = task.readiness.as_ref()?;
-        let request = check.request.as_ref()?;
         let result = task.readiness_result();
-        let has_failed = result.listening && !check.is_answered(&result);
-        (has_failed && result.revision == check.revision).then(|| {
+        let mut responses = check.responses(&result).into_iter();
+        let (request, status) = responses.find(|(request, status)| !request.accepts(*status))?;
+        (result.listening && result.revision == check.revision).then(|| {
             let name = self.name();
             format!(
                 "service {name}: {}; see 'swarmctl service logs {name}'",
-                request.describe(&result)
+                request.describe(status)
             )
         })
     }
@@ -423,6 +461,22 @@ fn is_forwarded(route: &HttpRoute) -> bool {
     !route.is_in_maintenance() && !route.always_redirects() && route.disabled_reason().is_none()
 }
 
+/// Returns the request for `route`. A path that the user has named replaces the route's own.
+fn request_for(route: &HttpRoute, named_path: Option<&str>) -> ReadinessRequest {
+    let path = match named_path {
+        Some(path) => path.to_owned(),
+        None => forwarded_path(route),
+    };
+    let host = match route.host.as_str() {
+        "" => "localhost".to_owned(),
+        host => host.replace('*', "www"),
+    };
+
+    let https = route.scheme() != RouteScheme::Http;
+    let named = named_path.is_some();
+    ReadinessRequest { host, port: route.port, path, https, named, required: named }
+}
+
 /// Returns the path that a task receives if a client requests the route's own path. For example, the
 /// route `/api` with `strip-prefix=/api` forwards `/`.
 fn forwarded_path(route: &HttpRoute) -> String {
@@ -449,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_the_first_http_route_or_the_named_path() {
+    fn requests_each_http_route_and_the_named_path_for_the_first() {
         let check = |label: Option<&str>| {
             let grpc = HttpRoute {
                 port: 50051,
@@ -467,22 +521,25 @@ mod tests {
                 ..HttpRoute::default()
             };
             let task = TaskSpec { container: Some(with_path_label(label)), ..TaskSpec::default() };
-            let spec =
-                ServiceSpec { task: Some(task), routes: vec![grpc, api], ..ServiceSpec::default() };
+            let admin = HttpRoute { host: "admin.test".into(), port: 81, ..HttpRoute::default() };
+            let routes = vec![grpc, api, admin.clone(), admin];
+            let spec = ServiceSpec { task: Some(task), routes, ..ServiceSpec::default() };
             Service { spec: Some(spec), ..Service::default() }.readiness_check()
         };
-        let not_found = ReadinessResult { http_status: 404, ..ReadinessResult::default() };
+        let not_found = ReadinessResult { http_statuses: vec![404], ..ReadinessResult::default() };
 
         let default = check(None);
-        assert!(default.is_answered(&not_found) && !default.must_answer);
-        assert_eq!(
-            default.request.unwrap().describe(&not_found),
-            "GET www.shop.test/v1 returned status 404"
-        );
+        assert!(default.requests[0].accepts(404) && !default.has_requirements());
+        assert_eq!(default.requests[0].describe(404), "GET www.shop.test/v1 returned status 404");
+        assert_eq!(default.requests.len(), 2);
 
-        let problem = check(Some("/up")).find_problem(&not_found, None);
+        let named = check(Some("/up"));
+        assert_eq!(named.requests[1].describe(0), "GET admin.test/ got no response on port 81");
+        assert!(!named.requests[1].required);
+
+        let problem = named.find_problem(&not_found, None);
         assert_eq!(problem.unwrap(), "GET www.shop.test/up returned status 404");
-        assert_eq!(check(Some("none")).request, None);
+        assert!(check(Some("none")).requests.is_empty());
     }
 
     #[test]

@@ -62,15 +62,19 @@ impl Service {
         Some(text)
     }
 
-    /// Describes the response of the newest task to the request for its route, if there was one.
+    /// Describes the responses of the newest task to the requests for its routes, if there were any.
     fn describe_response(&self, running: &[&Task]) -> Option<String> {
         let task = self.newest_running_task(running.iter().copied())?;
         let check = task.readiness.as_ref()?;
-        let request = check.request.as_ref()?;
-
         let result = task.readiness_result();
-        let has_response = result.revision == check.revision && result.http_status != 0;
-        has_response.then(|| request.describe(&result))
+
+        let mut texts = Vec::new();
+        for (request, status) in check.responses(&result) {
+            if status != 0 {
+                texts.push(request.describe(status));
+            }
+        }
+        (result.revision == check.revision && !texts.is_empty()).then(|| texts.join("; "))
     }
 
     fn is_serving(&self, task: &Task) -> bool {

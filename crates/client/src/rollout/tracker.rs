@@ -273,7 +273,7 @@ fn monitor_period(service: &Service, rolling_back: bool) -> Duration {
 
 /// Returns whether the task has started, and has a readiness check to pass.
 fn is_awaiting_readiness(task: &Task) -> bool {
-    let is_required = task.readiness.as_ref().is_some_and(|c| c.must_listen || c.must_answer);
+    let is_required = task.readiness.as_ref().is_some_and(|c| c.has_requirements());
     task.state() == TaskState::Starting && is_required
 }
 

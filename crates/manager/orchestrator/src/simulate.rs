@@ -197,7 +197,7 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
         let passed = ReadinessResult {
             revision: check.revision,
             listening: true,
-            http_status: 200,
+            http_statuses: vec![200; check.requests.len()],
             late: false,
         };
         status.observations.get_or_insert_default().readiness = Some(passed);

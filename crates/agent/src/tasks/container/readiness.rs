@@ -1,4 +1,4 @@
-//! Runs the readiness check of a task: lists its sockets, and requests its route.
+//! Runs the readiness check of a task: lists its sockets, and requests its routes.
 //!
 //! The node only reports the result. It never stops a task that is late, because the task may be
 //! migrating its data. The managers apply the failure action of the update.
@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use swarm_api::readiness::ContainerPort;
 use swarm_api::time::to_std_or;
 use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
@@ -67,14 +68,16 @@ impl ContainerController {
             // A health check replaces the ports, and a task that has been ready needs no new proof.
             let is_restarted = self.is_restarted.load(Ordering::SeqCst);
             let mut check = self.readiness_check();
-            check.must_listen &= !is_healthy && !is_restarted;
-            check.must_answer &= !is_restarted;
+            check.must_listen &= !is_healthy;
+            if is_restarted {
+                check = check.without_requirements();
+            }
 
             let mut result = self.run_check(&check).await;
             let problem = self.find_problem(&check, &result);
             let waited = started_at.elapsed();
             result.late = problem.is_some() && (waited >= limit || self.readiness_result().late);
-            self.record_readiness(result);
+            self.record_readiness(result.clone());
 
             match problem {
                 None if result.listening || waited >= grace => return,
@@ -89,7 +92,7 @@ impl ContainerController {
             }
 
             let poll_interval = (waited / POLL_DIVISOR).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-            let is_retry = result.late || result.http_status != 0;
+            let is_retry = result.late || result.http_statuses.iter().any(|status| *status != 0);
             sleep(if is_retry { RETRY_INTERVAL } else { poll_interval }).await;
         }
     }
@@ -128,8 +131,8 @@ impl ContainerController {
         result.listening = check.is_listening(&self.observed_open_ports());
 
         // In a first deployment, the application may answer only once its database is up.
-        if !check.is_answered(&result) && (result.late || self.is_starting_up()) {
-            result.http_status = self.request_route(&check).await.unwrap_or(0);
+        if result.late || self.is_starting_up() {
+            result.http_statuses = self.request_routes(&check, &result).await;
         }
         result.late &= self.find_problem(&check, &result).is_some();
         self.record_readiness(result);
@@ -151,8 +154,8 @@ impl ContainerController {
     async fn run_check(&self, check: &ReadinessCheck) -> ReadinessResult {
         self.observe_sockets(check).await;
         let listening = check.is_listening(&self.observed_open_ports());
-        let http_status = self.request_route(check).await.unwrap_or(0);
-        ReadinessResult { revision: check.revision, listening, http_status, late: false }
+        let http_statuses = self.request_routes(check, &ReadinessResult::default()).await;
+        ReadinessResult { revision: check.revision, listening, http_statuses, late: false }
     }
 
     fn find_problem(&self, check: &ReadinessCheck, result: &ReadinessResult) -> Option<String> {
@@ -161,7 +164,7 @@ impl ContainerController {
     }
 
     fn readiness_result(&self) -> ReadinessResult {
-        self.observer.lock().current.readiness.unwrap_or_default()
+        self.observer.lock().current.readiness.clone().unwrap_or_default()
     }
 
     fn record_readiness(&self, result: ReadinessResult) {
@@ -170,10 +173,24 @@ impl ContainerController {
         self.observer.lock().current.readiness = if is_empty { None } else { Some(result) };
     }
 
-    /// Sends the check's request from within the task's network namespace, to the address that the
-    /// proxies use. Returns the status, or `None` if there is no request or no response.
-    async fn request_route(&self, check: &ReadinessCheck) -> Option<u32> {
-        let request = check.request.as_ref()?;
+    /// Sends, at the same time, the requests that have no good response in `earlier`. Returns the
+    /// status for each request of the check.
+    async fn request_routes(&self, check: &ReadinessCheck, earlier: &ReadinessResult) -> Vec<u32> {
+        let mut statuses = Vec::new();
+        for (request, status) in check.responses(earlier) {
+            statuses.push(async move {
+                if request.accepts(status) {
+                    return status;
+                }
+                self.request_route(request).await.unwrap_or(0)
+            });
+        }
+        join_all(statuses).await
+    }
+
+    /// Sends `request` from within the task's network namespace, to the address that the proxies use.
+    /// Returns the status, or `None` if there is no response.
+    async fn request_route(&self, request: &ReadinessRequest) -> Option<u32> {
         if !self.observed_open_ports().contains(&ContainerPort::Tcp(request.port)) {
             return None;
         }

@@ -161,11 +161,10 @@ pub(crate) fn replace_task(
         Some(spec) => (resolve_userns(pass, service, spec), resolve_docker_socket(pass, spec)),
         None => Default::default(),
     };
-    let readiness = old.readiness.clone().map(|check| ReadinessCheck {
-        ports: check.ports,
-        request: check.request,
-        ..ReadinessCheck::default()
-    });
+    let readiness = old
+        .readiness
+        .clone()
+        .map(|check| ReadinessCheck { revision: 0, ..check.without_requirements() });
     pass.edit_task(&id, |task| {
         task.readiness = readiness;
         task.spec.clone_from(&old.spec);

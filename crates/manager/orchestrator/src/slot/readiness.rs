@@ -1,11 +1,13 @@
 //! Decides what a task must pass to be ready.
 //!
 //! A task must listen only if the task that it replaces was listening, and must answer the request of
-//! its route only if that task did. As in Docker, a service can therefore publish a port that it does
+//! a route only if that task did. As in Docker, a service can therefore publish a port that it does
 //! not use. If only ports or routes change, each running task takes over from itself in the same way.
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{DeployResult, ReadinessCheck, Service, Task, TaskSpec, TaskState, UpdateState};
+use swarm_api::{
+    DeployResult, ReadinessCheck, ReadinessRequest, Service, Task, TaskSpec, TaskState, UpdateState,
+};
 
 use super::node_condition::NodeCondition;
 use super::up_to_date::matches_spec;
@@ -45,8 +47,7 @@ pub(crate) fn recheck_tasks(pass: &mut Pass<'_>, service: &Service) {
             add_requirements(service, &mut check, task);
             changed.push((task.id().to_owned(), check));
         } else if task.is_being_rechecked() && is_recheck_over(pass, task, old) {
-            let check = ReadinessCheck { must_listen: false, must_answer: false, ..old.clone() };
-            changed.push((task.id().to_owned(), check));
+            changed.push((task.id().to_owned(), old.clone().without_requirements()));
         }
     }
 
@@ -70,17 +71,39 @@ fn add_requirements(service: &Service, check: &mut ReadinessCheck, old: &Task) {
     }
 
     let result = old.readiness_result();
-    let (must_listen, must_answer) = if !has_run(old) || old.is_being_rechecked() {
+    let mut answers: Vec<(&ReadinessRequest, bool)> = Vec::new();
+    let must_listen = if !has_run(old) || old.is_being_rechecked() {
         // Version 2 never listened, and version 3 replaces it. Version 1 still sets the bar.
-        (old_check.must_listen, old_check.must_answer)
+        answers.extend(old_check.requests.iter().map(|request| (request, request.required)));
+        old_check.must_listen
     } else if old.state() == TaskState::Running {
-        (result.listening, old_check.is_answered(&result))
+        // The statuses of another revision belong to other requests.
+        let is_current = result.revision == old_check.revision;
+        for (request, status) in old_check.responses(&result) {
+            answers.push((request, is_current && request.accepts(status)));
+        }
+        result.listening
     } else {
         return;
     };
 
     check.must_listen |= must_listen && !service.has_no_ready_ports();
-    check.must_answer |= must_answer && check.request.is_some();
+    for request in &mut check.requests {
+        let is_required = must_answer(request, &answers);
+        request.required |= is_required;
+    }
+}
+
+/// Returns whether `request` must succeed. `answers` has the requests of the old task, and whether
+/// each has succeeded. The same route decides, even on another port. For a new route, any route does.
+fn must_answer(request: &ReadinessRequest, answers: &[(&ReadinessRequest, bool)]) -> bool {
+    let same_target = answers.iter().find(|(old, _)| old.has_same_target(request));
+    if let Some((_, is_answered)) = same_target {
+        return *is_answered;
+    }
+
+    let is_new = !answers.iter().any(|(old, _)| old.has_same_url(request));
+    answers.iter().any(|(old, is_answered)| *is_answered && (is_new || old.has_same_url(request)))
 }
 
 /// Returns whether the task has been reported as running, now or earlier.

@@ -59,11 +59,11 @@ fn run_node(world: &World, task: &Task) {
     let check = task.readiness.as_ref().unwrap();
     let (ports, status) = application(world, task);
     let open: ContainerPorts = ports.into_iter().map(ContainerPort::Tcp).collect();
-    let is_requested = check.request.as_ref().is_some_and(|request| request.port == 80);
+    let statuses = check.requests.iter().map(|request| if request.port == 80 { status } else { 0 });
     let mut result = ReadinessResult {
         revision: check.revision,
         listening: check.is_listening(&open),
-        http_status: if is_requested { status } else { 0 },
+        http_statuses: statuses.collect(),
         late: false,
     };
 
@@ -75,12 +75,13 @@ fn run_node(world: &World, task: &Task) {
 
     if is_ready && next == TaskState::Starting {
         world.report_state(&task.id, TaskState::Running);
-    } else if task.observations().and_then(|observed| observed.readiness) == Some(result) {
+    } else if task.observations().and_then(|observed| observed.readiness.as_ref()) == Some(&result)
+    {
         return;
     }
     world.edit::<Task>(&task.id, |task| {
         task.status.as_mut().unwrap().observations =
-            Some(TaskObservations { readiness: Some(result), ..Default::default() });
+            Some(TaskObservations { readiness: Some(result.clone()), ..Default::default() });
     });
 }
 
@@ -247,6 +248,52 @@ fn change_that_keeps_the_tasks_is_an_update() {
     }
 }
 
+fn add_route(spec: &mut ServiceSpec, host: &str, port: u32) {
+    spec.routes.push(HttpRoute { host: host.into(), port, ..HttpRoute::default() });
+}
+
+#[test]
+fn second_route_with_a_wrong_port_pauses_the_update() {
+    // The first image keeps the task, and the second image replaces the task.
+    for image in ["plain:1", "plain:2"] {
+        let config = config(UpdateOrder::StopFirst, FailureAction::FailurePause);
+        let mut world = deployed("plain:1", 1, config);
+        world.update_service("web", |spec| add_route(spec, "api.test", 80));
+        run_for(&mut world, SETTLE_SECS);
+        assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted, "{image}");
+
+        world.update_service("web", |spec| {
+            spec.routes[1].port = 81;
+            task_template(spec).container.as_mut().unwrap().image = image.into();
+        });
+        run_for(&mut world, SETTLE_SECS);
+
+        assert_eq!(world.update_state("web"), UpdateState::UpdatePaused, "{image}");
+        let problem = world.tasks("web").pop().unwrap().describe_late();
+        assert!(problem.ends_with("GET api.test/ got no response on port 81"), "{problem}");
+    }
+}
+
+#[test]
+fn only_a_route_that_already_failed_is_not_required() {
+    let mut world = World::new(&["a"]);
+    world.create_service("web", 1, |spec| {
+        set_update_config(spec, one_by_one());
+        publish_port(spec, 80, 8080);
+        add_route(spec, "broken.test", 81);
+        add_route(spec, "web.test", 80);
+    });
+    run_for(&mut world, TICK_SECS);
+
+    world.update_service("web", |spec| {
+        add_route(spec, "new.test", 82);
+        task_template(spec).container.as_mut().unwrap().image = "plain:2".into();
+    });
+    let check = newest_check(&mut world);
+    let required: Vec<bool> = check.requests.iter().map(|request| request.required).collect();
+    assert_eq!(required, [false, true, true]);
+}
+
 /// Returns the check of the newest task.
 fn newest_check(world: &mut World) -> ReadinessCheck {
     world.run_passes();
@@ -262,7 +309,7 @@ fn release_that_never_listened_does_not_lower_the_bar() {
 
     world.set_image("web", "plain:3");
     let check = newest_check(&mut world);
-    assert!(check.must_listen && check.must_answer, "{check:?}");
+    assert!(check.must_listen && check.requests[0].required, "{check:?}");
     assert_eq!(world.tasks("web").len(), 3);
 }
 
@@ -321,7 +368,7 @@ fn version_that_has_worked_inherits_no_requirement() {
     });
 
     let check = newest_check(&mut world);
-    assert!(!check.must_listen && !check.must_answer, "{check:?}");
+    assert!(!check.has_requirements(), "{check:?}");
     assert_eq!(world.tasks("web").len(), 2);
 }
 
@@ -337,7 +384,7 @@ fn earlier_template_with_another_route_is_no_rollback() {
     });
 
     let check = newest_check(&mut world);
-    assert!(check.must_listen && check.must_answer, "{check:?}");
+    assert!(check.must_listen && check.requests[0].required, "{check:?}");
 }
 
 #[test]
