@@ -22,6 +22,8 @@ use crate::{CallError, Client, call};
 /// Time for which the call to the leader is retried. It covers an election, and ends before the
 /// diagnosis does, so that the reason is known.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the second request to the leader, which follows a failed probe of a port.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The codes of a task that does not listen, and those of the probes that fail because of it.
 const NOT_LISTENING: [&str; 2] = ["port-closed", "port-idle"];
 const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
@@ -52,6 +54,7 @@ impl Client {
     pub async fn diagnose(&self, task_errors: TaskErrors) -> Result<Diagnosis, Status> {
         let of_nodes = async { Ok(self.node().diagnose(DiagnoseRequest {}).await?.into_inner()) };
         let mut report = collect(self.node_info(), of_nodes, self.probe_leader()).await?;
+        self.recheck_closed_ports(&mut report).await;
 
         let mut notes = Vec::new();
         let of_nodes = report.nodes.iter_mut().map(|node| &mut node.problems);
@@ -78,6 +81,21 @@ impl Client {
             }
         }
         Ok(causes)
+    }
+
+    /// Asks the leader again if the probe of a port has failed. A task can start after the leader has
+    /// made its list and before a node probes, so only a later list has all idle ports.
+    async fn recheck_closed_ports(&self, report: &mut DiagnoseResponse) {
+        let is_worker = report.skipped_checks.iter().any(|check| check == NOT_A_MANAGER);
+        if is_worker || !has_failed_port_probe(report) {
+            return;
+        }
+
+        let request = ListProblemsRequest { probe: false, reference: String::new() };
+        let listing = async { call!(self, list_problems, request) };
+        if let Ok(Ok(response)) = timeout_at(Instant::now() + RECHECK_TIMEOUT, listing).await {
+            remove_probes_of_closed_ports(report, &response.problems);
+        }
     }
 
     /// Requests the leader's list, including the results of its probes.
@@ -177,12 +195,21 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
         }
         problems.push(problem);
     }
-    report.problems = root_causes(problems);
 
-    // Every node finds a closed port by connecting to it, but only the leader knows the sockets.
-    for closed in
-        report.problems.iter().filter(|problem| NOT_LISTENING.contains(&problem.code.as_str()))
-    {
+    let problems = root_causes(problems);
+    remove_probes_of_closed_ports(report, &problems);
+    report.problems = problems;
+}
+
+fn has_failed_port_probe(report: &DiagnoseResponse) -> bool {
+    let mut problems = report.nodes.iter().flat_map(|node| &node.problems);
+    problems.any(|problem| PORT_PROBES.contains(&problem.code.as_str()))
+}
+
+/// Removes the failed probes of the services that, according to `listed`, do not listen on a port.
+/// Every node finds a closed port by connecting to it, but only the leader knows the sockets.
+fn remove_probes_of_closed_ports(report: &mut DiagnoseResponse, listed: &[Problem]) {
+    for closed in listed.iter().filter(|problem| NOT_LISTENING.contains(&problem.code.as_str())) {
         for node in &mut report.nodes {
             node.problems.retain(|problem| {
                 !PORT_PROBES.contains(&problem.code.as_str())
