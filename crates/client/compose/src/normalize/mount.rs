@@ -20,8 +20,7 @@ pub fn normalize(
                 // Consistency options of Docker Desktop; mounts are always consistent here.
                 "cached" | "delegated" | "consistent" => {}
                 "z" | "Z" => {
-                    let message =
-                        format!("\"{option}\" is ignored: SELinux labeling is not supported");
+                    let message = "z and Z are ignored: SELinux labeling is not supported";
                     report.warn(&item.node.position, &item.path, message);
                 }
                 _ => {

@@ -262,7 +262,7 @@ fn warns_once_per_service_about_reduced_isolation() {
 #[test]
 fn warns_once_for_each_cause_and_not_about_optional_variables() {
     let text = "services:
-  web: {image: i, environment: [OPTIONAL], volumes: ['/a:/a:z', '/b:/b:z']}
+  web: {image: i, environment: [OPTIONAL], volumes: ['/a:/a:z', '/b:/b:Z']}
   db: {image: i, environment: {OPTIONAL: null}, volumes: ['/c:/c:z']}
 ";
     let warnings = load_text(text).unwrap().warnings;

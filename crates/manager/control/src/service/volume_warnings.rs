@@ -144,7 +144,8 @@ fn move_warnings(view: &View, service: &Service, now: UnixTime) -> Vec<String> {
     warnings
 }
 
-/// Warns if the tasks write to host paths and can move to another node.
+/// Warns if the tasks write to host paths and can move to another node. The warning omits the
+/// paths, so that one line covers all services.
 fn host_path_warning(view: &View, service: &Service) -> Option<String> {
     let spec = service.task_spec()?;
     let paths = unprotected::host_paths(spec);
@@ -153,10 +154,10 @@ fn host_path_warning(view: &View, service: &Service) -> Option<String> {
     }
 
     Some(format!(
-        "service {}: a task that moves to another node leaves behind the data of {}: use a named \
-         volume or a placement constraint, unless all nodes share that storage",
-        service.name(),
-        paths.join(", ")
+        "service {}: a task that moves to another node leaves behind the data in its host \
+         directories: use a named volume or a placement constraint, unless all nodes share that \
+         storage",
+        service.name()
     ))
 }
 

@@ -337,13 +337,13 @@ async fn names_data_that_is_shared_or_not_protected() {
         (2, "src=other,volume-label=swarm.on-node-loss=recreate", None),
         (2, "src=other,volume-label=swarm.sharing=per-node", None),
         (1, "type=volume", Some("anonymous volume /m0 starts empty")),
-        (1, "type=bind,src=/srv/db", Some("bind mount /srv/db")),
+        (1, "type=bind,src=/srv/db", Some("data in its host directories")),
         (1, "type=bind,src=/srv/db,ro", None),
         (1, "type=bind,src=/var/run/docker.sock", None),
         (
             1,
             "src=dir,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv",
-            Some("directory of volume dir"),
+            Some("data in its host directories"),
         ),
     ] {
         let spec = Some(with_mounts("db", replicas, &[mount]));
