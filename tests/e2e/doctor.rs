@@ -46,7 +46,8 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     // No process listens on the target port.
     cluster.create_idle("deaf", "--publish 8098:80 --network net --update-ready-timeout 5s");
     cluster.wait_running("m1", "deaf", 1);
-    wait_for_problem(&cluster, "m1", &["service deaf: deaf.1 does not listen on port 80 "]);
+    let closed = "service deaf: deaf.1 does not listen on its published port 80:";
+    wait_for_problem(&cluster, "m1", &[closed]);
     cluster.shell("m1", "swarmctl service rm deaf").ok();
     cluster.create_idle("homeless", "--constraint node.labels.disk==ssd");
     wait_for_problem(

@@ -106,7 +106,8 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
         "service create -q --name idle -p 53/udp --update-monitor 0s --stop-signal KILL \
          busybox sleep 9d",
     );
-    assert!(created.stderr.contains("idle.1 does not listen on port 53/udp"), "{}", created.stderr);
+    let closed = "idle.1 does not listen on its published port 53/udp";
+    assert!(created.stderr.contains(closed), "{}", created.stderr);
     created.ok();
     f.ctl("service rm idle").ok();
 }

@@ -271,6 +271,9 @@ impl Task {
     }
 }
 
+/// The source of a [`ClosedPort`] to which a route forwards.
+const ROUTE_SOURCE: &str = "route";
+
 /// A published or routed port on which a running task does not listen.
 #[derive(Debug)]
 pub struct ClosedPort<'a> {
@@ -298,7 +301,11 @@ impl fmt::Display for ClosedPort<'_> {
         let Self { port, source, .. } = self;
         let name = self.task.slot_name();
         let actual = self.sockets.describe();
-        write!(f, "{name} does not listen on port {port} for its {source}: it listens on {actual}")
+        let expected = match *source {
+            ROUTE_SOURCE => format!("port {port} for its {source}"),
+            _ => format!("its {source} {port}"),
+        };
+        write!(f, "{name} does not listen on {expected}: it listens on {actual}")
     }
 }
 
@@ -451,7 +458,8 @@ impl Service {
         }
 
         let (task, port, sockets) = found?;
-        let source = if self.routed_ports().contains(&port) { "route" } else { "published port" };
+        let is_routed = self.routed_ports().contains(&port);
+        let source = if is_routed { ROUTE_SOURCE } else { "published port" };
         Some(ClosedPort { task, port, sockets, source })
     }
 }
