@@ -2,7 +2,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::readiness;
-use swarm_api::{Service, Task, TaskState, size};
+use swarm_api::{ReadinessCheck, Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
 use super::lookups::{self, Reason};
@@ -11,7 +11,7 @@ use super::lookups::{self, Reason};
 const READABLE_BY_OTHERS: u32 = 0o044;
 /// Precedes the remedy for a closed port if the task has opened none at all.
 pub(super) const UNLESS_WAITING: &str =
-    "unless its log shows that it waits for another service, such as its database";
+    "check its log: it may be waiting for another service, such as its database. Otherwise";
 
 /// Returns an instruction that addresses the failure of `task`, a task of `service`.
 pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
@@ -88,13 +88,27 @@ fn for_late(service: &Service, task: &Task) -> String {
         return format!("{}; {IF_SLOW}", read_log(service));
     }
 
-    let condition =
-        if has_tcp_socket(task) { String::new() } else { format!("{UNLESS_WAITING}, ") };
-    format!(
-        "{condition}make the application listen on 0.0.0.0, or set the container label {} to its \
-         ports or to none; {IF_SLOW}",
-        readiness::LABEL
-    )
+    let sockets = task.listening().cloned().unwrap_or_default();
+    let ports = task.readiness.as_ref().map(ReadinessCheck::container_ports).unwrap_or_default();
+    let has_open_port = !sockets.open_ports().is_empty();
+    let is_on_localhost = ports.iter().any(|port| sockets.is_loopback_only(*port));
+    if is_on_localhost || (has_tcp_socket(task) && !has_open_port) {
+        return "make the application listen on 0.0.0.0 instead of localhost".to_owned();
+    }
+
+    let label = readiness::LABEL;
+    if !has_open_port {
+        return format!(
+            "{UNLESS_WAITING}, make it listen on 0.0.0.0. If it need not listen, set the container \
+             label {label}=none. If it only starts slowly, raise --update-ready-timeout or \
+             update_config.x-ready-timeout"
+        );
+    }
+
+    if task.container().is_some_and(|container| container.labels.contains_key(label)) {
+        return format!("the application listens on another port: correct the label {label}");
+    }
+    "the application listens on another port: correct the route or the published port".to_owned()
 }
 
 /// Returns the remedy for a task whose processes were killed for lack of memory.

@@ -525,7 +525,7 @@ fn closed_port_is_a_fault_only_if_the_service_stays_unreachable() {
             (120, Some("0.0.0.0:81"), "port-closed", "correct the published port"),
             (1, Some("0.0.0.0:90"), "port-idle", "correct the published port"),
             (1, Some("127.0.0.1:80"), "port-closed", "make the application listen on 0.0.0.0:80"),
-            (1, None, "port-closed", "unless its log shows that it waits for another service"),
+            (1, None, "port-closed", "check its log: it may be waiting for another service"),
         ] {
             shop.advance(seconds).await;
             shop.world.edit::<Task>(&shop.running_task().id, |task| {
