@@ -108,8 +108,12 @@ impl RollingUpdate<'_> {
             start_rollback(pass, self.service.clone(), &reason);
         } else {
             let (state, operation) = self.paused_state();
-            let message =
+            let mut message =
                 format!("{operation} paused {reason}; it continues when the task is ready");
+            if self.rolls_back() && !task.is_being_rechecked() {
+                message += "; it was not rolled back, because the service writes to a managed \
+                            volume and may be migrating its data";
+            }
             pause_until_ready(pass, self.service, state, &message);
         }
         ControlFlow::Break(())
