@@ -61,7 +61,7 @@ pub struct DeployFlags {
     isolated: bool,
     #[command(flatten)]
     change: ChangeFlags,
-    /// Treat warnings, such as ignored keys, as errors
+    /// Treat warnings about the Compose file (not about the cluster) as errors
     #[arg(long)]
     strict: bool,
     /// Pass your registry credentials to the nodes for image pulls (see 'swarmctl login')
