@@ -183,6 +183,7 @@ async fn failure_details(
     let Ok(Ok(response)) = listing.await else { return String::new() };
 
     let mut problems = response.problems;
+    let hint = rollback_hint(tracked, target, &problems);
     problems.retain(|problem| !problem.task_id.is_empty());
 
     // A dependency that is down hides the service's own problem. If its rollout has failed too, it
@@ -198,8 +199,23 @@ async fn failure_details(
 
     let tails = LogTails::read(client, &problems).await;
     match problems.first() {
-        Some(problem) if is_own(problem) => format!("\n{}", tails.format_details(problem)),
-        Some(problem) => format!("\n{}", tails.format(problem)),
-        None => String::new(),
+        Some(problem) if is_own(problem) => format!("\n{}{hint}", tails.format_details(problem)),
+        Some(problem) => format!("\n{}{hint}", tails.format(problem)),
+        None => hint,
     }
+}
+
+/// Returns the line that ends the error of a paused update, or nothing for any other failure.
+fn rollback_hint(tracked: &[Rollout], target: &WaitTarget, problems: &[Problem]) -> String {
+    let is_paused = problems
+        .iter()
+        .any(|problem| problem.code == "update-paused" && problem.object_id() == target.service_id);
+    let is_rollback = tracked
+        .iter()
+        .any(|entry| entry.target.service_id == target.service_id && entry.progress.rolling_back);
+    if !is_paused || is_rollback {
+        return String::new();
+    }
+
+    format!("\nTo restore the previous version, run 'swarmctl service rollback {}'.", target.name)
 }
