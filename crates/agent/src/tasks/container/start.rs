@@ -16,6 +16,9 @@ use crate::tasks::lease;
 /// Follows the failure of a health check, which looks the same for a slow start as for a broken one.
 const NEVER_HEALTHY: &str = "the check has never passed: raise its start period if the application starts slowly, or its \
      timeout if the check itself is slow";
+/// Follows the failure of a health check that exits with 126 or 127, as a shell does in that case.
+const CANNOT_RUN: &str =
+    "the check's command is missing or cannot run: correct it, or add it to the image";
 /// Time to wait for the engine to notice that a container has exited, in case a hook failed only
 /// because of that exit.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
@@ -118,7 +121,7 @@ impl ContainerController {
 
         match verdict {
             Ok(HealthState::Unhealthy) => {
-                Err(fatal(format!("{}; {NEVER_HEALTHY}", self.unhealthy_message())))
+                Err(fatal(format!("{}; {}", self.unhealthy_message(), self.unhealthy_remedy())))
             }
             Ok(state) => {
                 self.wait_for_readiness(state).await;
@@ -128,6 +131,15 @@ impl ContainerController {
             // any other task.
             Err(_) if self.readiness_check().must_listen => std::future::pending().await,
             Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the remedy for a health check that has never passed.
+    fn unhealthy_remedy(&self) -> &'static str {
+        let Some(container) = self.find_container() else { return NEVER_HEALTHY };
+        match container.health_log.checks.back().map(|check| check.code) {
+            Some(126 | 127) => CANNOT_RUN,
+            _ => NEVER_HEALTHY,
         }
     }
 
